@@ -37,5 +37,7 @@ pub mod peer {
     include!("generated/quorate.peer.v1.rs");
 }
 
-/// The text that follows the instance id in the error sent to a deregistered instance's agent. Agents match on it, so it must not change.
+/// The metadata of the refusal that a deregistered instance's agent gets. Its value is the instance's id.
+pub const REMOVED_INSTANCE: &str = "quorate-removed-instance";
+/// The text that follows the instance's id in that refusal. The agents of 0.3.0 match on it.
 pub const REMOVED_FROM_CLUSTER: &str = "was removed from the cluster";

@@ -97,6 +97,8 @@ def judge_json(operation, status, body, service="ecs"):
             yield f"{operation} has no output"
         return
     name = document.pop("__type", "nothing").rsplit("#", 1)[-1]
+    # Quorate's own code for the reason, which AWS's clients ignore.
+    document.pop("quorateReason", None)
     shapes = {shape.name: shape for shape in model.error_shapes}
     if name in shapes:
         # Clients of the JSON protocols take either spelling.

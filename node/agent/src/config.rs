@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::num::{NonZeroU8, NonZeroU16};
 use std::path::PathBuf;
-use std::time::Duration;
 
-use jiff::SignedDuration;
+use quorate_resources::span::Span;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::RuntimeError;
@@ -122,7 +121,7 @@ impl Default for Config {
             keep_secret_files: false,
             log_buffer_mib: 512,
             image_pull_behavior: PullBehavior::Default,
-            image_cleanup_age: Span(Duration::from_secs(24 * 60 * 60)),
+            image_cleanup_age: Span::from_secs(24 * 60 * 60),
             image_cleanup_disk_percent: 85,
             task_open_files: 65_535,
             task_processes: None,
@@ -147,51 +146,7 @@ impl Default for Config {
 }
 
 /// The default time that ended containers are kept. It equals Amazon's `ECS_ENGINE_TASK_CLEANUP_WAIT_DURATION`.
-const CLEANUP_WAIT: Span = Span(Duration::from_secs(3 * 60 * 60));
-
-/// A span of time; written `10s`, `30m`, `3h`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
-pub struct Span(Duration);
-
-impl Span {
-    /// A span of `duration`.
-    pub fn new(duration: Duration) -> Self {
-        Self(duration)
-    }
-
-    /// Converts the span to a `Duration`.
-    pub fn duration(self) -> Duration {
-        self.0
-    }
-}
-
-impl std::str::FromStr for Span {
-    type Err = AgentError;
-
-    fn from_str(text: &str) -> Result<Self, AgentError> {
-        let parsed = text.parse::<SignedDuration>().ok();
-        let span = parsed.and_then(|span| Duration::try_from(span).ok());
-        span.map(Self).ok_or_else(|| {
-            AgentError::Config(format!("{text:?} is not a duration such as 10s, 30m or 3h"))
-        })
-    }
-}
-
-impl TryFrom<String> for Span {
-    type Error = AgentError;
-
-    fn try_from(text: String) -> Result<Self, AgentError> {
-        text.parse()
-    }
-}
-
-impl From<Span> for String {
-    fn from(span: Span) -> Self {
-        let span = SignedDuration::try_from(span.0).unwrap_or(SignedDuration::MAX);
-        format!("{span:#}")
-    }
-}
+const CLEANUP_WAIT: Span = Span::from_secs(3 * 60 * 60);
 
 /// Ports from the first to the last, both included; written `first-last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -375,24 +330,5 @@ impl AgentError {
             Self::DataDirInUse { .. } | Self::DataDir { .. } | Self::Identity { .. } => 73,
             Self::Runtime { .. } | Self::Refused(_) | Self::Removed(_) | Self::Superseded(_) => 1,
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used)]
-    use super::*;
-
-    #[test]
-    fn a_span_is_read_as_it_is_written() {
-        for (text, seconds) in [("3h", 10_800), ("30m", 1800), ("10s", 10), ("0s", 0)] {
-            let span: Span = text.parse().unwrap();
-            assert_eq!(span.duration(), Duration::from_secs(seconds));
-            assert_eq!(String::from(span), text);
-        }
-        for wrong in ["", "3", "h", "-3h", "3h ago", "3 moons"] {
-            assert!(wrong.parse::<Span>().is_err(), "{wrong}");
-        }
-        assert_eq!(String::from(Config::default().cleanup_wait), "3h");
     }
 }

@@ -64,9 +64,7 @@ mod volumes;
 pub use addresses::Addresses;
 pub use agent::{Environment, run_in, run_with_hooks, run_with_runners};
 pub use clock::Clock;
-pub use config::{
-    AgentError, Config, PortRange, PullBehavior, RuntimeChoice, Span, TaskNetworkChoice,
-};
+pub use config::{AgentError, Config, PortRange, PullBehavior, RuntimeChoice, TaskNetworkChoice};
 pub use connect::{Connect, Wire};
 pub use dial::reach_node;
 pub use enrollment::{JoinOutcome, first_nodes, join};

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use bytes::Bytes;
+use quorate_resources::reason::ErrorReason;
 use serde_json::json;
 
 macro_rules! kinds {
@@ -96,6 +97,7 @@ pub struct Exception {
     kind: Kind,
     message: Cow<'static, str>,
     resource_ids: Vec<String>,
+    reason: Option<ErrorReason>,
 }
 
 impl fmt::Display for Exception {
@@ -111,6 +113,7 @@ impl Exception {
             kind,
             message: message.into(),
             resource_ids: Vec::new(),
+            reason: None,
         }
     }
 
@@ -140,6 +143,7 @@ impl Exception {
             kind: Kind::Conflict,
             message: message.into(),
             resource_ids,
+            reason: None,
         }
     }
 
@@ -179,12 +183,12 @@ impl Exception {
 
     /// A single-object call named a task that does not exist.
     pub fn task_not_found() -> Self {
-        Self::invalid_parameter("The referenced task was not found.")
+        Self::invalid_parameter("The referenced task was not found.").because(ErrorReason::NotFound)
     }
 
     /// `DescribeTaskDefinition` found nothing.
     pub fn task_definition_not_found() -> Self {
-        Self::client("Unable to describe task definition.")
+        Self::client("Unable to describe task definition.").because(ErrorReason::NotFound)
     }
 
     /// A task was to be started in a cluster without a single container instance.
@@ -207,11 +211,28 @@ impl Exception {
         self.kind.status()
     }
 
-    /// The AWS JSON form: `{"__type": ..., "message": ...}`, and `resourceIds` where the model has it.
+    /// Adds the code on which a program can branch.
+    #[must_use]
+    pub fn because(self, reason: ErrorReason) -> Self {
+        Self {
+            reason: Some(reason),
+            ..self
+        }
+    }
+
+    /// See [`Self::because`].
+    pub fn reason(&self) -> Option<ErrorReason> {
+        self.reason
+    }
+
+    /// The AWS JSON form: `{"__type": ..., "message": ...}`, with `resourceIds` where the model has it, and with the reason's code.
     pub fn render(&self) -> Bytes {
         let mut body = json!({ "__type": self.kind.name(), "message": self.message });
         if self.kind == Kind::Conflict {
             body["resourceIds"] = json!(self.resource_ids);
+        }
+        if let Some(reason) = self.reason {
+            body[ErrorReason::MEMBER] = reason.as_str().into();
         }
         Bytes::from(body.to_string())
     }

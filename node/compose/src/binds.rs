@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_resources::host_paths::is_system_path;
-use serde_json::{Value, json};
+use quorate_resources::task_definition::{DockerVolume, Volume};
 
 use super::item::{Item, Result};
 use super::merge::clean;
@@ -80,10 +80,10 @@ fn may_be_sqlite(path: &Path) -> bool {
 
 /// Whether the service is expected to write to the path. A single file without `:ro` is usually configuration, so a file counts
 /// only with an explicit `:rw` or if it looks like data.
-fn is_data(path: &Path, mount: &Value) -> bool {
-    mount["read_only"] != true
+fn is_data(path: &Path, read_only: Option<bool>) -> bool {
+    read_only != Some(true)
         && (!path.is_file()
-            || mount["read_only"] == false
+            || read_only == Some(false)
             || DATA_ENDINGS
                 .iter()
                 .any(|it| path.to_string_lossy().ends_with(it))
@@ -118,7 +118,7 @@ impl Reader {
             if let Some(source) = mount["source"].as_str().filter(|it| !it.starts_with('/')) {
                 let path = self.local_path(source);
                 local.push((
-                    is_data(&path, mount),
+                    is_data(&path, mount["read_only"].as_bool()),
                     path,
                     clean(Path::new(source)).display().to_string(),
                 ));
@@ -150,10 +150,7 @@ impl Reader {
         let is_of_project = path.starts_with(&self.directory)
             && self.directory.parent().is_some()
             && path.is_file()
-            && !is_data(
-                &path,
-                &json!({"read_only": mount.is_read_only.then_some(true)}),
-            );
+            && !is_data(&path, mount.is_read_only.then_some(true));
         if source.starts_with('/') && !is_of_project && !self.data.contains_key(&path) {
             if !is_system_path(&path) {
                 self.project.notes.differs(
@@ -168,10 +165,7 @@ impl Reader {
                     self.project.notes.risk(&mount.item, "an absolute path is not uploaded, so the instance may not have this data; to upload it, use a path that starts with ./");
                 }
             }
-            mounts.add(
-                json!({"name": mounts.next_name(), "host": {"sourcePath": source}}),
-                mount,
-            );
+            mounts.add(Volume::of_host(mounts.next_name(), source), mount);
             return Ok(());
         }
         match path.metadata() {
@@ -238,8 +232,15 @@ impl Reader {
                 .sub_paths
                 .insert(mount.target.clone(), Seed::FILE.to_owned());
         }
+        let docker = DockerVolume {
+            scope: "task".to_owned(),
+            ..DockerVolume::default()
+        };
         mounts.add(
-            json!({"name": name, "dockerVolumeConfiguration": {"scope": "task"}}),
+            Volume {
+                docker_volume_configuration: Some(docker),
+                ..Volume::of_task(&name)
+            },
             &Mount {
                 is_read_only: true,
                 ..mount.clone()

@@ -8,21 +8,22 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde_json::{Value, json};
+use quorate_resources::task_definition;
 
-use super::mounts::STICKY_LABEL;
-use super::{Service, push};
-use quorate_presentation::{list, text};
+use super::Service;
 use quorate_resources::host_paths::is_system_path;
 use quorate_resources::profile::{self, Profile};
+use quorate_resources::task_definition::MountPoint;
 
 const PATH: &str = "/.quorate-colocation";
 
 fn sticky_volumes(service: &Service) -> BTreeSet<String> {
-    list(&service.definition, "/volumes")
+    service
+        .definition
+        .volumes
         .iter()
-        .filter(|one| one["dockerVolumeConfiguration"]["labels"][STICKY_LABEL] == "true")
-        .map(|one| text(one, "/name"))
+        .filter(|volume| volume.has_sticky_label())
+        .map(|volume| volume.name.clone())
         .collect()
 }
 
@@ -80,8 +81,7 @@ fn list_paths(services: &mut [Service]) {
                 .collect(),
             ..service.profile().unwrap_or_default()
         };
-        service.definition["containerDefinitions"][0]["dockerLabels"][profile::LABEL] =
-            profile.to_label().into();
+        service.definition.container_definitions[0].set_label(profile::LABEL, profile.to_label());
     }
 }
 
@@ -102,17 +102,9 @@ fn may_hold_data(path: &std::path::Path) -> bool {
 
 /// Every host path that the service mounts, and whether it can write there.
 fn mounted_paths(service: &Service) -> impl Iterator<Item = (PathBuf, bool)> {
-    let points = list(&service.definition, "/containerDefinitions")
-        .iter()
-        .flat_map(|it| list(it, "/mountPoints"));
-    points.filter_map(|point| {
-        let volume = list(&service.definition, "/volumes")
-            .iter()
-            .find(|it| it["name"] == point["sourceVolume"])?;
-        Some((
-            volume["host"]["sourcePath"].as_str()?.into(),
-            point["readOnly"] != true,
-        ))
+    service.definition.mount_points().filter_map(|point| {
+        let volume = service.definition.volume(&point.source_volume)?;
+        Some((volume.host_path()?.into(), !point.read_only))
     })
 }
 
@@ -144,32 +136,24 @@ pub(super) fn add_volume(project: &str, services: &mut [Service]) {
         )
     }));
     for (service, own) in services.iter_mut().zip(&all) {
-        for volume in service
-            .definition
-            .get_mut("volumes")
-            .and_then(Value::as_array_mut)
-            .into_iter()
-            .flatten()
-        {
+        for volume in &mut service.definition.volumes {
             if all
                 .iter()
-                .filter(|names| names.contains(&text(volume, "/name")))
+                .filter(|names| names.contains(&volume.name))
                 .count()
                 > 1
             {
-                volume["dockerVolumeConfiguration"]["labels"]
-                    [quorate_resources::extensions::WRITERS_LABEL] = "many".into();
+                volume.set_label(quorate_resources::extensions::WRITERS_LABEL, "many");
             }
         }
         if may_be_split(own, &all) || own.contains(&name) {
-            push(
-                &mut service.definition["volumes"],
-                json!({"name": name, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true, "labels": {STICKY_LABEL: "true"}}}),
-            );
-            push(
-                &mut service.definition["containerDefinitions"][0]["mountPoints"],
-                json!({"sourceVolume": name, "containerPath": PATH, "readOnly": true}),
-            );
+            service
+                .definition
+                .volumes
+                .push(task_definition::Volume::sticky(&name));
+            service.definition.container_definitions[0]
+                .mount_points
+                .push(MountPoint::new(&name, PATH, true));
         }
     }
     list_paths(services);

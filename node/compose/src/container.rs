@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
+use quorate_resources::task_definition::{
+    Capabilities, ContainerDefinition, Device, HostEntry, KeyValuePair, LinuxParameters,
+    LogConfiguration, ResourceRequirement, SystemControl, Ulimit,
+};
 
 use super::item::{Item, Result};
 use super::load::read_text;
@@ -13,25 +16,32 @@ const MEMORY_DEFAULT_MIB: u64 = 64;
 const TASK_CPU_MIN: u64 = 128;
 
 impl Reader {
-    pub(super) fn container(&mut self, name: &str, item: &mut Item) -> Result<Value> {
-        let image = self.image(name, item)?;
-        let mut container = json!({"name": name.replace('.', "-"), "image": image, "essential": true, "environment": self.environment(name, item)?});
+    pub(super) fn container(&mut self, name: &str, item: &mut Item) -> Result<ContainerDefinition> {
+        let stop_timeout_s = |ms: u32| ms.div_ceil(1000).clamp(1, 3600);
+        let mut container = ContainerDefinition {
+            name: name.replace('.', "-"),
+            image: self.image(name, item)?,
+            essential: Some(true),
+            environment: self.environment(name, item)?,
+            user: item.take("user").text()?.unwrap_or_default(),
+            working_directory: item.take("working_dir").text()?.unwrap_or_default(),
+            hostname: item.take("hostname").text()?.unwrap_or_default(),
+            privileged: item.take("privileged").is_true()?,
+            readonly_root_filesystem: item.take("read_only").is_true()?,
+            pseudo_terminal: item.take("tty").is_true()?,
+            interactive: item.take("stdin_open").is_true()?,
+            stop_timeout: Some(
+                item.take("stop_grace_period")
+                    .milliseconds()?
+                    .map_or(quorate_resources::profile::STOP_TIMEOUT_S, stop_timeout_s)
+                    .into(),
+            ),
+            ..ContainerDefinition::default()
+        };
         for (key, member) in [
-            ("user", "user"),
-            ("working_dir", "workingDirectory"),
-            ("hostname", "hostname"),
+            ("command", &mut container.command),
+            ("entrypoint", &mut container.entry_point),
         ] {
-            container[member] = item.take(key).text()?.into();
-        }
-        for (key, member) in [
-            ("privileged", "privileged"),
-            ("read_only", "readonlyRootFilesystem"),
-            ("tty", "pseudoTerminal"),
-            ("stdin_open", "interactive"),
-        ] {
-            container[member] = item.take(key).is_true()?.then_some(true).into();
-        }
-        for (key, member) in [("command", "command"), ("entrypoint", "entryPoint")] {
             let given = item.take(key);
             let mut words = self.words(&given)?;
             if !given.value.is_null() && words.len() < 2 && words.concat().is_empty() {
@@ -43,26 +53,17 @@ impl Reader {
                         .differs(&given, "empty, so the image's command is used");
                 }
             }
-            container[member] = words.into();
+            *member = words;
         }
-        container["stopTimeout"] = item
-            .take("stop_grace_period")
-            .milliseconds()?
-            .map_or(quorate_resources::profile::STOP_TIMEOUT_S, |ms| {
-                ms.div_ceil(1000).clamp(1, 3600)
-            })
-            .into();
-        (self.extensions.stop_signal, self.extensions.group_add) = (
-            item.take("stop_signal").text()?.unwrap_or_default(),
-            item.take("group_add").texts()?,
-        );
+        self.extensions.stop_signal = item.take("stop_signal").text()?.unwrap_or_default();
+        self.extensions.group_add = item.take("group_add").texts()?;
         let labels = self.assignments(item.take("label_file"), item.take("labels"))?;
-        container["dockerLabels"] = labels
+        container.docker_labels = labels
             .into_iter()
             .map(|(name, value)| (name, value.unwrap_or_default()))
             .collect();
         add_linux_settings(item, &mut container)?;
-        container["logConfiguration"] = self.logging(item.take("logging"))?;
+        container.log_configuration = self.logging(item.take("logging"))?;
         Ok(container)
     }
 
@@ -85,20 +86,24 @@ impl Reader {
         Ok(words)
     }
 
-    fn logging(&mut self, mut item: Item) -> Result<Value> {
+    fn logging(&mut self, mut item: Item) -> Result<Option<LogConfiguration>> {
         if item.value.is_null() {
-            return Ok(Value::Null);
+            return Ok(None);
         }
         let (driver, options) = (item.take("driver"), texts_by_key(item.take("options"))?);
         self.project.notes.rest(item);
         Ok(match driver.text()?.as_deref().unwrap_or("json-file") {
             known @ ("json-file" | "syslog" | "journald" | "gelf" | "fluentd" | "awslogs"
-            | "splunk") => json!({"logDriver": known, "options": options}),
+            | "splunk") => Some(LogConfiguration {
+                log_driver: known.to_owned(),
+                options,
+                secret_options: Vec::new(),
+            }),
             _ => {
                 self.project
                     .notes
                     .differs(&driver, "the cluster collects the output instead");
-                Value::Null
+                None
             }
         })
     }
@@ -158,7 +163,7 @@ impl Reader {
             .collect())
     }
 
-    fn environment(&mut self, service: &str, item: &mut Item) -> Result<Value> {
+    fn environment(&mut self, service: &str, item: &mut Item) -> Result<Vec<KeyValuePair>> {
         let written = item.take("environment");
         let all = self.assignments(item.take("env_file"), written.clone())?;
         let mut from_files = BTreeSet::from_iter(all.keys().cloned());
@@ -172,28 +177,27 @@ impl Reader {
         }
         Ok(all
             .into_iter()
-            .filter_map(|(name, value)| Some(json!({"name": name, "value": value?})))
+            .filter_map(|(name, value)| Some(KeyValuePair::new(name, value?)))
             .collect())
     }
 
     pub(super) fn resolver(
         &mut self,
         item: &mut Item,
-        container: &mut Value,
+        container: &mut ContainerDefinition,
         has_own_address: bool,
     ) -> Result<()> {
-        container["dnsSearchDomains"] = [
+        container.dns_search_domains = [
             vec![self.project.domain()],
             item.take("dns_search").texts()?,
         ]
-        .concat()
-        .into();
+        .concat();
         match item.take("dns") {
             servers if has_own_address && !servers.value.is_null() => self
                 .project
                 .notes
                 .differs(&servers, "the instance's resolver is asked instead"),
-            servers => container["dnsServers"] = servers.texts()?.into(),
+            servers => container.dns_servers = servers.texts()?,
         }
         let entry = |host: Item| {
             let text = host.required()?;
@@ -202,10 +206,13 @@ impl Reader {
                 .map(|(name, address)| (name, address.trim().trim_matches(['[', ']'])))
                 .unwrap_or_default();
             (address == "host-gateway" || address.parse::<std::net::IpAddr>().is_ok())
-                .then(|| json!({"hostname": name, "ipAddress": address}))
+                .then(|| HostEntry {
+                    hostname: name.to_owned(),
+                    ip_address: address.to_owned(),
+                })
                 .ok_or_else(|| host.error("expected NAME=ADDRESS"))
         };
-        container["extraHosts"] = item
+        container.extra_hosts = item
             .take("extra_hosts")
             .items()
             .into_iter()
@@ -215,7 +222,7 @@ impl Reader {
     }
 
     /// Translates GPU requests. A task gets its GPUs exclusively, so `all` is translated to one GPU.
-    fn gpus(&mut self, requests: Vec<Item>) -> Value {
+    fn gpus(&mut self, requests: Vec<Item>) -> Vec<ResourceRequirement> {
         let count = |request: &Item| {
             request.value["device_ids"]
                 .as_array()
@@ -224,12 +231,16 @@ impl Reader {
                 .unwrap_or(1)
         };
         let total = requests.iter().map(count).fold(0, u64::saturating_add);
-        requests.first().map_or(Value::Null, |first| {
+        requests.first().map_or_else(Vec::new, |first| {
             self.project.notes.differs(
                 first,
                 format!("the task reserves {total} of the instance's GPUs"),
             );
-            json!([{"type": "GPU", "value": total.to_string()}])
+            vec![ResourceRequirement {
+                r#type: "GPU".to_owned(),
+                value: total.to_string(),
+                ..ResourceRequirement::default()
+            }]
         })
     }
 
@@ -238,7 +249,7 @@ impl Reader {
         &mut self,
         item: &mut Item,
         mut resources: Item,
-        container: &mut Value,
+        container: &mut ContainerDefinition,
     ) -> Result<Option<u64>> {
         let units = |item: Item| {
             Ok::<_, String>(
@@ -258,8 +269,8 @@ impl Reader {
             .take("memory")
             .mib()?
             .or(item.take("mem_reservation").mib()?);
-        container["memory"] = limit.into();
-        container["resourceRequirements"] = self.gpus(
+        container.memory = limit.map(signed);
+        container.resource_requirements = self.gpus(
             [
                 item.take("gpus").items(),
                 reservations.take("devices").items(),
@@ -270,14 +281,14 @@ impl Reader {
             .take("pids")
             .parse("a number")?
             .or(item.take("pids_limit").parse("a number")?);
-        container["memoryReservation"] = Some(
+        container.memory_reservation = Some(
             reserved
                 .filter(|mib| *mib > 0)
                 .unwrap_or(MEMORY_DEFAULT_MIB),
         )
         .filter(|mib| limit.is_none_or(|limit| *mib < limit))
-        .into();
-        container["cpu"] = units(reservations.take("cpus"))?.into();
+        .map(signed);
+        container.cpu = units(reservations.take("cpus"))?.map_or(0, signed);
         let cpu = units(limits.take("cpus"))?.or(units(item.take("cpus"))?);
         if cpu.is_some_and(|units| units < TASK_CPU_MIN) {
             self.project.notes.differs(
@@ -293,15 +304,18 @@ impl Reader {
 }
 
 /// Adds the security options, sysctls, ulimits and Linux parameters to a container definition.
-fn add_linux_settings(item: &mut Item, container: &mut Value) -> Result<()> {
-    container["dockerSecurityOptions"] = item
+fn add_linux_settings(item: &mut Item, container: &mut ContainerDefinition) -> Result<()> {
+    container.docker_security_options = item
         .take("security_opt")
         .texts()?
         .iter()
-        .map(|one| one.trim_end_matches(":true").trim_end_matches("=true"))
+        .map(|one| {
+            one.trim_end_matches(":true")
+                .trim_end_matches("=true")
+                .to_owned()
+        })
         .collect();
-    let options = quorate_presentation::list(container, "/dockerSecurityOptions");
-    if options.iter().filter_map(Value::as_str).any(|it| {
+    if container.docker_security_options.iter().any(|it| {
         it.starts_with("seccomp") && !it.ends_with("unconfined") && !it.ends_with("builtin")
     }) {
         return Err(item.error("a seccomp profile in a file is not supported"));
@@ -312,34 +326,42 @@ fn add_linux_settings(item: &mut Item, container: &mut Value) -> Result<()> {
             "the device {name:.64} is not an absolute path; for a GPU, use `gpus`"
         )));
     }
-    container["systemControls"] = texts_by_key(item.take("sysctls"))?
-        .iter()
-        .map(|(name, value)| json!({"namespace": name, "value": value}))
+    container.system_controls = texts_by_key(item.take("sysctls"))?
+        .into_iter()
+        .map(|(namespace, value)| SystemControl { namespace, value })
         .collect();
-    container["ulimits"] = item
+    container.ulimits = item
         .take("ulimits")
         .entries()?
         .into_iter()
         .map(ulimit)
         .collect::<Result<_>>()?;
-
-    container["linuxParameters"] = json!({
-        "initProcessEnabled": item.take("init").is_true()?.then_some(true),
-        "sharedMemorySize": item.take("shm_size").mib()?,
-        "capabilities": {"add": item.take("cap_add").texts()?, "drop": item.take("cap_drop").texts()?},
-        "devices": devices.iter().map(|text| device(text)).collect::<Value>(),
-    });
+    container.linux_parameters = LinuxParameters {
+        init_process_enabled: item.take("init").is_true()?,
+        shared_memory_size: item.take("shm_size").mib()?.map(signed),
+        capabilities: Capabilities {
+            add: item.take("cap_add").texts()?,
+            drop: item.take("cap_drop").texts()?,
+        },
+        devices: devices.iter().map(|text| device(text)).collect(),
+        ..LinuxParameters::default()
+    };
     Ok(())
 }
 
-pub(super) fn texts_by_key(item: Item) -> Result<Map<String, Value>> {
+/// A number as a task definition has it. The node refuses one that is too large.
+pub(super) fn signed(number: u64) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+pub(super) fn texts_by_key(item: Item) -> Result<BTreeMap<String, String>> {
     item.entries()?
         .into_iter()
-        .map(|(key, value)| Ok((key, value.text()?.unwrap_or_default().into())))
+        .map(|(key, value)| Ok((key, value.text()?.unwrap_or_default())))
         .collect()
 }
 
-fn ulimit((name, mut item): (String, Item)) -> Result<Value> {
+fn ulimit((name, mut item): (String, Item)) -> Result<Ulimit> {
     let [soft, hard] = if item.value.is_object() {
         [item.take("soft"), item.take("hard")]
     } else {
@@ -347,33 +369,27 @@ fn ulimit((name, mut item): (String, Item)) -> Result<Value> {
     };
     // A value beyond ECS's 32-bit range becomes -1, which means unlimited.
     let limit = |it: Item| {
-        Ok::<_, String>(
-            it.parse::<i64>("a number")?
-                .map(|it| i32::try_from(it).unwrap_or(-1)),
-        )
+        let number = it
+            .parse::<i64>("a number")?
+            .ok_or_else(|| it.error("expected a number"))?;
+        Ok::<_, String>(i32::try_from(number).map_or(-1, i64::from))
     };
-    Ok(json!({"name": name, "softLimit": limit(soft)?, "hardLimit": limit(hard)?}))
+    Ok(Ulimit {
+        name,
+        soft_limit: limit(soft)?,
+        hard_limit: limit(hard)?,
+    })
 }
 
 /// Parses `HOST[:CONTAINER[:rwm]]`.
-fn device(text: &str) -> Value {
+fn device(text: &str) -> Device {
     let parts: Vec<&str> = text.split(':').collect();
     let allowed = [('r', "read"), ('w', "write"), ('m', "mknod")]
         .into_iter()
         .filter(|(letter, _)| parts.get(2).is_none_or(|given| given.contains(*letter)));
-    json!({"hostPath": parts[0], "containerPath": parts.get(1), "permissions": allowed.map(|(_, name)| name).collect::<Value>()})
-}
-
-/// Removes members that are null or empty.
-pub(super) fn prune(value: &mut Value) {
-    match value {
-        Value::Array(items) => items.iter_mut().for_each(prune),
-        Value::Object(members) => {
-            members.values_mut().for_each(prune);
-            members.retain(|_, member| {
-                !member.is_null() && *member != json!([]) && *member != json!({})
-            });
-        }
-        _ => {}
+    Device {
+        host_path: parts[0].to_owned(),
+        container_path: parts.get(1).copied().unwrap_or_default().to_owned(),
+        permissions: allowed.map(|(_, name)| name.to_owned()).collect(),
     }
 }

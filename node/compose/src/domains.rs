@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use ipnet::Ipv4Net;
-use quorate_presentation::list;
-use quorate_responses::project::{Domain, Proxying};
-use serde_json::{Value, json};
+use quorate_operations::project::{Domain, Proxying};
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::{ContainerDefinition, PortMapping};
 
 use super::container::texts_by_key;
 use super::item::{Item, Result};
-use super::{Options, Project, Service, push, traefik};
+use super::{Options, Project, Service, traefik};
 
 pub(super) const KEY: &str = "x-quorate";
 const KEYS: [&str; 12] = [
@@ -46,9 +46,10 @@ pub(super) struct Site {
 
 /// Whether the Compose service `name` is one of the containers of `service`.
 pub(super) fn runs(service: &Service, name: &str) -> bool {
-    list(&service.definition, "/containerDefinitions")
-        .iter()
-        .any(|it| it["name"] == name.replace('.', "-"))
+    service
+        .definition
+        .container(&name.replace('.', "-"))
+        .is_some()
 }
 
 pub(super) fn check_keys(item: &Item, known: &[&str]) -> Result<()> {
@@ -147,17 +148,14 @@ impl Site {
         declared: Item,
         item: &mut Item,
         deploy: &Item,
-        container: &Value,
+        container: &ContainerDefinition,
     ) -> Self {
         let of_swarm = texts_by_key(deploy.clone().take("labels")).unwrap_or_default();
-        let labels = container["dockerLabels"]
-            .as_object()
-            .into_iter()
-            .flatten()
+        let labels = container
+            .docker_labels
+            .iter()
             .chain(&of_swarm)
-            .filter_map(|(key, value)| {
-                Some((key.to_lowercase(), value.as_str()?.trim().to_owned()))
-            })
+            .map(|(key, value)| (key.to_lowercase(), value.trim().to_owned()))
             .filter(|(key, _)| key.starts_with("traefik."));
         // `expose` opens nothing, because every port is open to the other services of the same networks.
         let exposed = item.take("expose").texts().unwrap_or_default();
@@ -227,10 +225,13 @@ impl Site {
                 other.url
             ));
         }
-        let mapping = json!({"containerPort": container_port, "protocol": "tcp"});
-        let container = &mut service.definition["containerDefinitions"][0];
-        if !list(container, "/portMappings").contains(&mapping) {
-            push(&mut container["portMappings"], mapping);
+        let mapping = PortMapping {
+            protocol: Some(task_definition::Protocol::Tcp),
+            ..PortMapping::of_port(container_port)
+        };
+        let mappings = &mut service.definition.container_definitions[0].port_mappings;
+        if !mappings.contains(&mapping) {
+            mappings.push(mapping);
         }
         service.domains.push(Domain {
             url,

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quorate_resources::extensions::{BASE64_SUFFIX, FileMode};
-use serde_json::json;
+use quorate_resources::task_definition::Secret;
 
 use super::item::{Item, Result};
 use super::mounts::{Mount, Mounts};
@@ -75,9 +75,7 @@ impl Reader {
                 mounts.files.len()
             )
         });
-        mounts
-            .files
-            .push(json!({"name": target, "valueFrom": name}));
+        mounts.files.push(Secret::new(target, &name));
         self.project.secrets.insert(name, text);
         Ok(())
     }
@@ -104,9 +102,7 @@ impl Reader {
             format!("{}{section}/{key}", self.project.secret_prefix()),
         );
         match (external_name(&mut item)?, item.take("file").text()?) {
-            ((true, name), _) => mounts
-                .files
-                .push(json!({"name": target, "valueFrom": name.unwrap_or(key)})),
+            ((true, name), _) => mounts.files.push(Secret::new(target, name.unwrap_or(key))),
             (_, Some(file)) => self.file(
                 &self.local_path(&file),
                 Some(own_name),
@@ -124,9 +120,7 @@ impl Reader {
                     .and_then(|name| self.variables.values.get(&name).cloned())
                     .or(item.take("content").text()?);
                 let value = value.filter(|it| (1..=VALUE_MAX_BYTES).contains(&(it.len() as u64))).ok_or_else(|| item.error("it needs a value of 1 byte to 64 KiB from file, environment or content"))?;
-                mounts
-                    .files
-                    .push(json!({"name": target, "valueFrom": own_name}));
+                mounts.files.push(Secret::new(target, &own_name));
                 self.project.secrets.insert(own_name, value);
             }
         }

@@ -1,21 +1,20 @@
 //! Finds the data that Docker Compose has on this machine, and that a project's new volumes would miss.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use quorate_presentation::{list, text};
-use serde_json::Value;
+use serde::Deserialize;
 
 use super::Project;
-use super::mounts::STICKY_LABEL;
+use quorate_resources::task_definition::STICKY_LABEL;
 
 /// What the local Docker engine has, as `docker inspect` prints it.
 #[derive(Default)]
 pub struct Engine {
     /// The containers with the label of the Compose project.
-    pub containers: Vec<Value>,
+    pub containers: Vec<InspectedContainer>,
     /// The existing volumes among [`Project::docker_volumes`].
-    pub volumes: Vec<Value>,
+    pub volumes: Vec<InspectedVolume>,
     /// Whether every instance of the cluster is on this machine.
     pub runs_all_tasks: bool,
     /// If the cluster has volumes of the project and runs none of its services: when it last changed the project, in seconds since the epoch.
@@ -35,6 +34,47 @@ fn way_on(path: &str) -> String {
     )
 }
 
+/// A container of the local engine.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct InspectedContainer {
+    name: String,
+    config: InspectedConfig,
+    state: InspectedState,
+    mounts: Vec<InspectedMount>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct InspectedConfig {
+    labels: BTreeMap<String, String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct InspectedState {
+    running: bool,
+    started_at: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct InspectedMount {
+    r#type: String,
+    name: String,
+    source: String,
+    destination: String,
+}
+
+/// A volume of the local engine.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct InspectedVolume {
+    name: String,
+    mountpoint: String,
+    labels: BTreeMap<String, String>,
+}
+
 impl Project {
     /// The names that Docker Compose gives to the project's named volumes.
     pub fn docker_volumes(&self) -> impl Iterator<Item = &str> {
@@ -43,15 +83,16 @@ impl Project {
 
     /// The volume that a Compose service mounts at a path.
     fn volume_at(&self, service: &str, path: &str) -> Option<String> {
+        let name = service.replace('.', "-");
         let container = self
             .services
             .iter()
-            .flat_map(|it| list(&it.definition, "/containerDefinitions"))
-            .find(|it| it["name"] == service.replace('.', "-"))?;
-        let point = list(container, "/mountPoints")
+            .find_map(|it| it.definition.container(&name))?;
+        let point = container
+            .mount_points
             .iter()
-            .find(|it| Path::new(&text(it, "/containerPath")) == Path::new(path))?;
-        Some(text(point, "/sourceVolume"))
+            .find(|it| Path::new(&it.container_path) == Path::new(path))?;
+        Some(point.source_volume.clone())
     }
 
     /// The ways in which `new_volumes` would start with other data than the services had under Docker Compose.
@@ -71,9 +112,9 @@ impl Project {
             let found = engine
                 .volumes
                 .iter()
-                .find(|it| it["Name"] == *in_docker && it["Labels"][STICKY_LABEL].is_null());
+                .find(|it| it.name == *in_docker && !it.labels.contains_key(STICKY_LABEL));
             let Some(path) = found
-                .map(|it| text(it, "/Mountpoint"))
+                .map(|it| &it.mountpoint)
                 .filter(|it| may_have_data(it))
             else {
                 continue;
@@ -83,39 +124,45 @@ impl Project {
                 true => "the task may be placed on another machine".to_owned(),
                 false => format!("the cluster names the volume {name}"),
             };
-            risks.push(format!("volumes: the data in this machine's Docker volume {in_docker} would be left behind, because {why}; {}", way_on(&path)));
+            risks.push(format!("volumes: the data in this machine's Docker volume {in_docker} would be left behind, because {why}; {}", way_on(path)));
         }
         // A task's container inherits Compose's labels from an image that Compose has built.
-        let is_task = |container: &Value| {
-            container["Config"]["Labels"]
-                .as_object()
-                .is_some_and(|all| all.keys().any(|it| it.starts_with("org.quorate.")))
+        let is_task = |container: &InspectedContainer| {
+            container
+                .config
+                .labels
+                .keys()
+                .any(|it| it.starts_with("org.quorate."))
         };
         for container in engine.containers.iter().filter(|it| !is_task(it)) {
-            if container["State"]["Running"] == true {
-                risks.push(format!("services: Docker Compose still runs the container {}, which may write to the project's data; run `docker compose stop` first", text(container, "/Name").trim_start_matches('/')));
+            if container.state.running {
+                risks.push(format!("services: Docker Compose still runs the container {}, which may write to the project's data; run `docker compose stop` first", container.name.trim_start_matches('/')));
             }
-            let started = text(container, "/State/StartedAt")
-                .parse::<jiff::Timestamp>()
-                .ok();
+            let started = container.state.started_at.parse::<jiff::Timestamp>().ok();
             if started
                 .zip(engine.stopped_at)
                 .is_some_and(|(started, at)| started.as_second() > at as i64)
             {
                 risks.push("volumes: Docker Compose has run this project since `quorate down`, so the cluster's volumes may have older data; to move the newer data in, delete those volumes first".to_owned());
             }
-            let service = text(container, "/Config/Labels/com.docker.compose.service");
-            for mount in list(container, "/Mounts")
-                .iter()
-                .filter(|it| it["Type"] == "volume")
-            {
-                let [old, path, target] =
-                    ["/Name", "/Source", "/Destination"].map(|it| text(mount, it));
-                let new = self.volume_at(&service, &target).filter(starts_empty);
-                if new.is_some_and(|it| self.docker_volumes.get(&it) != Some(&old))
-                    && may_have_data(&path)
+            let service = container
+                .config
+                .labels
+                .get("com.docker.compose.service")
+                .cloned()
+                .unwrap_or_default();
+            for mount in container.mounts.iter().filter(|it| it.r#type == "volume") {
+                let InspectedMount {
+                    name: old,
+                    source: path,
+                    destination: target,
+                    ..
+                } = mount;
+                let new = self.volume_at(&service, target).filter(starts_empty);
+                if new.is_some_and(|it| self.docker_volumes.get(&it) != Some(old))
+                    && may_have_data(path)
                 {
-                    risks.push(format!("services.{service}.volumes: {target} would start empty, while Docker Compose has its data in the volume {old}; {}", way_on(&path)));
+                    risks.push(format!("services.{service}.volumes: {target} would start empty, while Docker Compose has its data in the volume {old}; {}", way_on(path)));
                 }
             }
         }

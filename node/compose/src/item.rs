@@ -3,6 +3,7 @@
 
 use std::str::FromStr;
 
+use quorate_resources::span::Span;
 use serde_json::Value;
 
 pub(super) type Result<T> = std::result::Result<T, String>;
@@ -76,10 +77,8 @@ impl Item {
         if self.text()?.is_some_and(|it| it == "0") {
             return Ok(Some(0));
         }
-        match self.parse::<jiff::SignedDuration>(expected)? {
-            Some(span) if span.is_negative() => Err(self.error(format!("expected {expected}"))),
-            span => Ok(span.map(|span| span.as_millis().try_into().unwrap_or(u32::MAX))),
-        }
+        let span = self.parse::<Span>(expected)?;
+        Ok(span.map(|span| span.as_millis().try_into().unwrap_or(u32::MAX)))
     }
 
     /// Parses a size such as `512m` or `1.5gb` into MiB, rounded up.

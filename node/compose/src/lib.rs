@@ -48,13 +48,13 @@ mod yaml;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use quorate_resources::extensions::Extensions;
-pub use quorate_responses::project::repository_part;
-use quorate_responses::project::unique;
-pub use quorate_responses::project::{
+pub use quorate_operations::project::repository_part;
+use quorate_operations::project::unique;
+pub use quorate_operations::project::{
     Condition, Dependency, IMAGE_SOURCE, Network, Port, SOURCE_LABEL, Service,
 };
-use quorate_responses::project::{Origin, SERVICES_MAX, Variable};
+use quorate_operations::project::{Origin, SERVICES_MAX, Variable};
+use quorate_resources::extensions::Extensions;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 

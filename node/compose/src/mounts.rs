@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use quorate_presentation::text;
-use serde_json::{Value, json};
+use quorate_resources::task_definition::{
+    ContainerDefinition, DockerVolume, MountPoint, STICKY_LABEL, Secret, Tmpfs, Volume,
+};
 
-use super::container::texts_by_key;
+use super::container::{signed, texts_by_key};
 use super::item::{Item, Result};
 use super::unnamed::{IS_OF_IMAGE, OWNER};
 use super::{IMAGE_SOURCE, Reader, SOURCE_LABEL, external_name, plain, unique};
 
-pub(super) const STICKY_LABEL: &str = "quorate.sticky";
 /// Prefixes of the mount types of network file systems.
 const NETWORK_FILE_SYSTEMS: [&str; 7] = ["nfs", "cifs", "smb", "ceph", "gluster", "lustre", "fuse"];
 const TMPFS_DEFAULT_MIB: u64 = 1024;
@@ -23,10 +24,10 @@ pub(super) struct Mounts {
     /// Whether the service is stateful or has at most one task, and so can have sticky volumes.
     has_own_volumes: bool,
     pub(super) written_targets: BTreeSet<String>,
-    pub(super) volumes: Vec<Value>,
-    points: Vec<Value>,
-    tmpfs: Vec<Value>,
-    pub(super) files: Vec<Value>,
+    pub(super) volumes: Vec<Volume>,
+    points: Vec<MountPoint>,
+    tmpfs: Vec<Tmpfs>,
+    pub(super) files: Vec<Secret>,
     /// Whether the service can write to a host path of its instance.
     pub(super) has_host_data: bool,
     pub(super) writes_named_volume: bool,
@@ -46,17 +47,23 @@ impl Mounts {
         format!("{}-mount-{}", plain(&self.service), self.points.len())
     }
 
-    pub(super) fn add(&mut self, volume: Value, mount: &Mount) {
-        self.points.retain(|it| it["containerPath"] != mount.target);
-        self.points.push(json!({"sourceVolume": volume["name"], "containerPath": mount.target, "readOnly": mount.is_read_only}));
+    pub(super) fn add(&mut self, volume: Volume, mount: &Mount) {
+        self.points.retain(|it| it.container_path != mount.target);
+        self.points.push(MountPoint::new(
+            &volume.name,
+            &mount.target,
+            mount.is_read_only,
+        ));
         if !self.volumes.contains(&volume) {
             self.volumes.push(volume);
         }
     }
 }
 
-pub(super) fn sticky(name: &str, source: &str) -> Value {
-    json!({"name": name, "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": true, "labels": {STICKY_LABEL: "true", SOURCE_LABEL: source}}})
+pub(super) fn sticky(name: &str, source: &str) -> Volume {
+    let mut volume = Volume::sticky(name);
+    volume.set_label(SOURCE_LABEL, source);
+    volume
 }
 
 impl Reader {
@@ -64,13 +71,14 @@ impl Reader {
         &mut self,
         (service, has_own_volumes): (&str, bool),
         item: &mut Item,
-        container: &mut Value,
+        container: &mut ContainerDefinition,
     ) -> Result<Mounts> {
         let (mut mounts, mut volumes) = (
             Mounts {
                 service: service.to_owned(),
                 has_own_volumes,
-                uid: text(container, "/user")
+                uid: container
+                    .user
                     .split(':')
                     .next()
                     .and_then(|it| it.parse().ok()),
@@ -94,7 +102,11 @@ impl Reader {
                 value: sizes.first().map(|size| &size["size=".len()..]).into(),
                 ..one
             };
-            mounts.tmpfs.push(json!({"containerPath": path, "size": size.mib()?.unwrap_or(TMPFS_DEFAULT_MIB), "mountOptions": options}));
+            mounts.tmpfs.push(Tmpfs {
+                container_path: path.to_owned(),
+                size: signed(size.mib()?.unwrap_or(TMPFS_DEFAULT_MIB)),
+                mount_options: options.into_iter().map(str::to_owned).collect(),
+            });
         }
 
         for section in ["secrets", "configs"] {
@@ -103,9 +115,9 @@ impl Reader {
             }
         }
         self.add_mount_points(&mounts);
-        (container["mountPoints"], container["secrets"]) =
-            (json!(mounts.points), json!(mounts.files));
-        container["linuxParameters"]["tmpfs"] = json!(mounts.tmpfs);
+        container.mount_points.clone_from(&mounts.points);
+        container.secrets.clone_from(&mounts.files);
+        container.linux_parameters.tmpfs.clone_from(&mounts.tmpfs);
         Ok(mounts)
     }
 
@@ -115,30 +127,34 @@ impl Reader {
             let Some(seed) = self
                 .project
                 .seeds
-                .get_mut(&text(outer, "/sourceVolume"))
+                .get_mut(&outer.source_volume)
                 .filter(|it| !it.is_data)
             else {
                 continue;
             };
-            for inner in mounts
+            let volumes = mounts
                 .points
                 .iter()
-                .chain(&mounts.tmpfs)
-                .chain(&mounts.files)
-                .filter(|it| *it != outer)
+                .filter(|inner| *inner != outer)
+                .map(|inner| &inner.container_path);
+            let directories = volumes
+                .chain(mounts.tmpfs.iter().map(|tmpfs| &tmpfs.container_path))
+                .map(|target| (target, false));
+            for (target, is_secret) in
+                directories.chain(mounts.files.iter().map(|file| (&file.name, true)))
             {
-                let target = text(inner, "/containerPath") + &text(inner, "/name");
-                if let Ok(below) = Path::new(&target).strip_prefix(text(outer, "/containerPath")) {
-                    seed.mount_points.insert(below.to_owned());
-                    seed.mounted_files.extend(
-                        (mounts.files.contains(inner)
-                            || self
-                                .extensions
-                                .sub_paths
-                                .get(&target)
-                                .is_some_and(|it| it == super::Seed::FILE))
-                        .then(|| below.to_owned()),
-                    );
+                let Ok(below) = Path::new(target).strip_prefix(&outer.container_path) else {
+                    continue;
+                };
+                seed.mount_points.insert(below.to_owned());
+                if is_secret
+                    || self
+                        .extensions
+                        .sub_paths
+                        .get(target)
+                        .is_some_and(|it| it == super::Seed::FILE)
+                {
+                    seed.mounted_files.extend([below.to_owned()]);
                 }
             }
         }
@@ -157,9 +173,11 @@ impl Reader {
         match item.take("type").text()?.as_deref().unwrap_or("volume") {
             "tmpfs" => {
                 let size = tmpfs.take("size").mib()?.unwrap_or(TMPFS_DEFAULT_MIB);
-                mounts
-                    .tmpfs
-                    .push(json!({"containerPath": mount.target, "size": size}));
+                mounts.tmpfs.push(Tmpfs {
+                    container_path: mount.target.clone(),
+                    size: signed(size),
+                    mount_options: Vec::new(),
+                });
             }
             "bind" if source.is_empty() => {
                 return Err(item.error("the source is empty; is its variable set?"));
@@ -196,7 +214,7 @@ impl Reader {
                 self.project
                     .notes
                     .differs(&item, "each replica starts with its own empty volume");
-                mounts.add(json!({"name": mounts.next_name()}), &mount);
+                mounts.add(Volume::of_task(mounts.next_name()), &mount);
             }
             other => return Err(item.error(format!("the type {other} is not supported"))),
         }
@@ -219,7 +237,7 @@ impl Reader {
     }
 
     /// The sticky volume for a mount without a source, named after its owner and target.
-    fn anonymous_volume(&self, item: &mut Item, mount: &Mount) -> Result<Value> {
+    fn anonymous_volume(&self, item: &mut Item, mount: &Mount) -> Result<Volume> {
         let name = format!(
             "{}_{}",
             self.project.name,
@@ -239,7 +257,7 @@ impl Reader {
 
     /// Translates a named volume. A local volume is sticky. A volume with another driver or a network file system is assumed to
     /// have the same content on every machine.
-    fn named_volume(&mut self, source: &str, user: &Item) -> Result<Value> {
+    fn named_volume(&mut self, source: &str, user: &Item) -> Result<Volume> {
         let mut item = self.declared("volumes", source, user)?;
         let (is_external, name) = external_name(&mut item)?;
         let given = name.or_else(|| is_external.then(|| source.to_owned()));
@@ -259,7 +277,7 @@ impl Reader {
             texts_by_key(item.take("driver_opts"))?,
             texts_by_key(item.take("labels"))?,
         );
-        let option = |key| options.get(key).and_then(Value::as_str).unwrap_or_default();
+        let option = |key| options.get(key).map_or("", String::as_str);
         if option("type") == "tmpfs" {
             self.project
                 .notes
@@ -290,8 +308,17 @@ impl Reader {
             self.import(&plain(&name), import)?;
         }
         self.project.notes.rest(item);
-        Ok(
-            json!({"name": plain(&name), "dockerVolumeConfiguration": {"scope": "shared", "autoprovision": !is_external, "driver": driver, "driverOpts": options, "labels": labels}}),
-        )
+        let docker = DockerVolume {
+            scope: "shared".to_owned(),
+            autoprovision: !is_external,
+            driver: driver.unwrap_or_default(),
+            driver_opts: options,
+            labels,
+            ..DockerVolume::default()
+        };
+        Ok(Volume {
+            docker_volume_configuration: Some(docker),
+            ..Volume::of_task(plain(&name))
+        })
     }
 }

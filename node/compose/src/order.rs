@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_presentation::list;
 use quorate_resources::extensions::PORTS_MAX;
-use serde_json::json;
+use quorate_resources::task_definition;
 
 use super::item::Result;
-use super::{Condition, Notes, Service, push};
+use super::{Condition, Notes, Service};
 
 /// The references between services that are resolved during the translation.
 #[derive(Default)]
@@ -39,23 +38,23 @@ fn join(all: &mut Vec<Service>, joins: &BTreeMap<String, String>, notes: &mut No
     );
     for guest in &mut guests {
         let host = all.iter_mut().find(|it| joins[&guest.name] == it.name).ok_or_else(|| format!("services.{}.network_mode: expected an enabled service with a network of its own", guest.name))?;
-        let mut container = guest.definition["containerDefinitions"][0].take();
+        let mut container = guest.definition.container_definitions.remove(0);
         let is_inside = |name: &String| *name == host.name || joins.get(name) == Some(&host.name);
         for other in guest.depends_on.extract_if(.., |it| is_inside(&it.name)) {
             let condition = match other.condition {
-                Condition::Started => "START",
-                Condition::Healthy => "HEALTHY",
-                Condition::Completed => "SUCCESS",
+                Condition::Started => task_definition::Condition::Start,
+                Condition::Healthy => task_definition::Condition::Healthy,
+                Condition::Completed => task_definition::Condition::Success,
             };
-            push(
-                &mut container["dependsOn"],
-                json!({"containerName": other.name.replace('.', "-"), "condition": condition}),
-            );
+            container.depends_on.push(task_definition::Dependency {
+                container_name: other.name.replace('.', "-"),
+                condition,
+            });
         }
-        push(&mut host.definition["containerDefinitions"], container);
-        for volume in list(&guest.definition, "/volumes") {
-            if !list(&host.definition, "/volumes").contains(volume) {
-                push(&mut host.definition["volumes"], volume.clone());
+        host.definition.container_definitions.push(container);
+        for volume in &guest.definition.volumes {
+            if !host.definition.volumes.contains(volume) {
+                host.definition.volumes.push(volume.clone());
             }
         }
         host.depends_on.append(&mut guest.depends_on);

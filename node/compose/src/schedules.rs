@@ -1,6 +1,6 @@
 //! Reads the schedules under a service's `x-quorate`.
 
-use quorate_responses::project::Schedule;
+use quorate_operations::project::Schedule;
 use serde_json::Value;
 
 use super::domains::check_keys;

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use quorate_resources::extensions::{self, Extensions};
+use quorate_resources::extensions::{self};
 use quorate_resources::profile::{self, Profile};
 use quorate_resources::stateful;
-use serde_json::{Value, json};
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::{
+    ContainerDefinition, NetworkMode, PortMapping, TaskDefinition,
+};
 
-use super::container::prune;
 use super::item::{Item, Result};
-use super::mounts::STICKY_LABEL;
 use super::{Condition, Dependency, Port, Reader, Service, domains};
+use quorate_resources::task_definition::STICKY_LABEL;
 
 /// A service without `restart` counts as completed only if it exits within this time. Most files omit `restart` for servers too,
 /// and a server that exits later should be restarted.
@@ -129,16 +131,14 @@ impl RestartPolicy {
 
 /// Whether the service ends when its task exits with code 0.
 pub fn may_complete(service: &Service) -> bool {
-    let label = &service.definition["containerDefinitions"][0]["dockerLabels"][extensions::LABEL];
-    serde_json::from_str::<Extensions>(label.as_str().unwrap_or_default())
-        .is_ok_and(|it| it.completes_within > 0)
+    service.definition.main().extensions().completes_within > 0
 }
 
 /// Says why a service with a sticky volume cannot have several replicas. A mistake in the stateful label is named, if there is one.
-fn why_only_one_replica(container: &Value, deploy: &Item) -> String {
+fn why_only_one_replica(container: &ContainerDefinition, deploy: &Item) -> String {
     let label = stateful::LABEL;
-    let labels = &container["dockerLabels"];
-    if let Some(value) = labels[label].as_str().filter(|it| *it != "false") {
+
+    if let Some(value) = container.label(label).filter(|it| *it != "false") {
         return format!("the label {label} is '{value}', but must be 'true' or 'false'");
     }
     if deploy.value["labels"].to_string().contains(label) {
@@ -146,13 +146,28 @@ fn why_only_one_replica(container: &Value, deploy: &Item) -> String {
             "the label {label} has no effect under deploy.labels; move it to the service's own labels"
         );
     }
-    let entries = labels.as_object().into_iter().flatten();
-    stateful::Stateful::parse(entries.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))))
+    stateful::Stateful::parse(container.docker_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())))
         .err()
         .unwrap_or_else(|| "a service with a named volume or a writable directory can have only one replica, because the data is on one machine; add :ro to a directory that it only reads. If the application replicates its own data, add the label quorate.stateful=true".to_owned())
 }
 
-fn port_mappings(ports: &[Port]) -> Value {
+/// Translates `pid` and `ipc`. Any other value stays in `item`, and gets a note.
+fn share_namespaces(item: &mut Item, definition: &mut TaskDefinition) {
+    for (key, member) in [
+        ("pid", &mut definition.pid_mode),
+        ("ipc", &mut definition.ipc_mode),
+    ] {
+        if matches!(
+            item.value[key].as_str(),
+            Some("host" | "private" | "shareable")
+        ) && item.take(key).value == "host"
+        {
+            *member = "host".to_owned();
+        }
+    }
+}
+
+fn port_mappings(ports: &[Port]) -> Vec<PortMapping> {
     let targets = BTreeSet::from_iter(
         ports
             .iter()
@@ -160,7 +175,10 @@ fn port_mappings(ports: &[Port]) -> Value {
     );
     targets
         .iter()
-        .map(|(port, protocol)| json!({"containerPort": port, "protocol": protocol}))
+        .map(|(port, protocol)| PortMapping {
+            protocol: task_definition::Protocol::parse(protocol),
+            ..PortMapping::of_port(*port)
+        })
         .collect()
 }
 
@@ -181,17 +199,17 @@ impl Reader {
         validate_name(name, &item)?;
         let (mut deploy, mut container) = (item.take("deploy"), self.container(name, &mut item)?);
         read_deploy(&mut service, &mut deploy, &item.take("scale"), scale)?;
-        let is_stateful = container["dockerLabels"][stateful::LABEL] == "true";
+        let is_stateful = container.label(stateful::LABEL) == Some("true");
         let has_own_volumes = service.is_single() || is_stateful;
         let mut declared = item.take(domains::KEY);
         self.schedules(&mut declared, &item, &mut service)?;
         let site = domains::Site::read(name, declared, &mut item, &deploy, &container);
-        container["healthCheck"] = self.health_check(item.take("healthcheck"), is_awaited)?;
+        container.health_check = self.health_check(item.take("healthcheck"), is_awaited)?;
         let (cpu, mounts) = (
             self.resources(&mut item, deploy.take("resources"), &mut container)?,
             self.mounts((name, has_own_volumes), &mut item, &mut container)?,
         );
-        let has_devices = container["linuxParameters"]["devices"] != json!([]);
+        let has_devices = !container.linux_parameters.devices.is_empty();
         if (mounts.has_host_data || has_devices) && !deploy.value["placement"].is_null() {
             let risk =
                 "not applied, so the service may start on an instance without its data or devices";
@@ -205,23 +223,22 @@ impl Reader {
                 self.relations.unexposed.insert(name.to_owned());
             }
         }
-        service.definition = json!({"family": service.family, "cpu": cpu.map(|units| units.to_string()), "volumes": mounts.volumes});
+        service.definition = TaskDefinition {
+            family: service.family.clone(),
+            cpu: cpu.map(|units| units.to_string()).unwrap_or_default(),
+            volumes: mounts.volumes,
+            ..TaskDefinition::default()
+        };
         if !has_own_volumes
-            && service.definition["volumes"]
-                .to_string()
-                .contains(STICKY_LABEL)
+            && service
+                .definition
+                .volumes
+                .iter()
+                .any(|volume| volume.label(STICKY_LABEL).is_some())
         {
             return Err(item.error(why_only_one_replica(&container, &deploy)));
         }
-        for (key, member) in [("pid", "pidMode"), ("ipc", "ipcMode")] {
-            if matches!(
-                item.value[key].as_str(),
-                Some("host" | "private" | "shareable")
-            ) {
-                service.definition[member] =
-                    Some(item.take(key).value).filter(|it| it == "host").into();
-            }
-        }
+        share_namespaces(&mut item, &mut service.definition);
         self.connect(&mut item, &mut container, &mut service)?;
         self.dependencies(&mut item, &mut service)?;
         let is_server = !service.ports.is_empty() || site.is_declared();
@@ -233,12 +250,8 @@ impl Reader {
             &mut container,
             &mut service,
         )?;
-        let extensions = std::mem::take(&mut self.extensions);
-        container["dockerLabels"][extensions::LABEL] = (extensions != Extensions::default())
-            .then(|| json!(extensions).to_string())
-            .into();
-        service.definition["containerDefinitions"] = json!([container]);
-        prune(&mut service.definition);
+        container.set_extensions(&std::mem::take(&mut self.extensions));
+        service.definition.container_definitions.push(container);
         [deploy, item]
             .into_iter()
             .for_each(|rest| self.project.notes.rest(rest));
@@ -250,7 +263,7 @@ impl Reader {
         &mut self,
         (restart, mut of_swarm): (&Item, Item),
         is_server: bool,
-        container: &mut Value,
+        container: &mut ContainerDefinition,
         service: &mut Service,
     ) -> Result<()> {
         let mut policy = RestartPolicy::read(restart, &mut of_swarm, is_server)?;
@@ -263,23 +276,23 @@ impl Reader {
             notes.differs(&of_swarm, "only `condition` and `max_attempts` are applied");
         }
         let is_always_replaced =
-            service.replicas.is_none() || container["dockerLabels"][stateful::LABEL] == "true";
+            service.replicas.is_none() || container.label(stateful::LABEL) == Some("true");
         if is_always_replaced && policy.restarts_max.is_some() {
             notes.differs(restart, "a global or stateful service is always restarted");
             policy.restarts_max = None;
         }
         self.extensions.completes_within = policy.completes_within_s;
         service.runs_once = policy.restarts_max == Some(0);
-        container["essential"] =
-            (!self.relations.joins.contains_key(&service.name) || !service.runs_once).into();
+        container.essential =
+            Some(!self.relations.joins.contains_key(&service.name) || !service.runs_once);
         let profile = Profile {
             restarts_max: policy.restarts_max,
             ..Profile::default()
         };
-        container["dockerLabels"][profile::LABEL] = profile.to_label().into();
+        container.set_label(profile::LABEL, profile.to_label());
         // Only the control plane counts restarts.
         if policy.restarts_max.is_some() {
-            container["dockerLabels"][extensions::OFFLINE_RESTART_LABEL] = "false".into();
+            container.set_label(extensions::OFFLINE_RESTART_LABEL, "false");
         }
         Ok(())
     }
@@ -321,7 +334,7 @@ impl Reader {
     fn connect(
         &mut self,
         item: &mut Item,
-        container: &mut Value,
+        container: &mut ContainerDefinition,
         service: &mut Service,
     ) -> Result<()> {
         let (mode, ports, networks) = (
@@ -329,9 +342,9 @@ impl Reader {
             item.take("ports"),
             item.take("networks"),
         );
-        service.definition["networkMode"] = match mode.text()?.as_deref().unwrap_or_default() {
-            "" | "bridge" | "default" => "awsvpc",
-            own @ ("host" | "none") => own,
+        service.definition.network_mode = match mode.text()?.as_deref().unwrap_or_default() {
+            "" | "bridge" | "default" => Some(NetworkMode::Awsvpc),
+            own @ ("host" | "none") => NetworkMode::parse(own),
             other => {
                 self.relations.joins.insert(
                     service.name.clone(),
@@ -340,17 +353,20 @@ impl Reader {
                         .ok_or_else(|| mode.error("expected host, none, bridge or service:NAME"))?
                         .to_owned(),
                 );
-                ""
+                None
             }
-        }
-        .into();
+        };
         let of_container = item
             .take("container_name")
             .text()?
             .filter(|it| !it.is_empty())
             .unwrap_or_else(|| format!("{}-{}-1", self.project.written_name, service.name));
 
-        self.resolver(item, container, service.definition["networkMode"] != "host")?;
+        self.resolver(
+            item,
+            container,
+            service.definition.network_mode != Some(NetworkMode::Host),
+        )?;
         if !service.has_own_address() {
             if mode.value == "host" {
                 self.project.notes.differs(
@@ -371,7 +387,7 @@ impl Reader {
         let names = [
             Some(service.name.as_str()),
             Some(&of_container),
-            container["hostname"].as_str(),
+            Some(container.hostname.as_str()).filter(|name| !name.is_empty()),
         ]
         .into_iter()
         .flatten()
@@ -384,13 +400,13 @@ impl Reader {
             (true, !service.ports.is_empty());
         // A server may bind to its own name, and cannot bind to the stable address. Inside the task, its names therefore resolve to the task.
         // The node removes these names if the service has several replicas, so that the definition does not depend on their number.
-        if service.replicas.is_some() && container["dockerLabels"][stateful::LABEL] != "true" {
+        if service.replicas.is_some() && container.label(stateful::LABEL) != Some("true") {
             self.extensions.own_names =
                 BTreeSet::from_iter(service.networks.values().flatten().cloned())
                     .into_iter()
                     .collect();
         }
-        container["portMappings"] = port_mappings(&service.ports);
+        container.port_mappings = port_mappings(&service.ports);
         Ok(())
     }
 

@@ -6,8 +6,7 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use quorate_presentation::{list, text};
-use quorate_responses::project::{Directory, Origin, Specification};
+use quorate_operations::project::{Directory, Origin, Specification};
 use sha2::{Digest as _, Sha256};
 use walkdir::WalkDir;
 
@@ -190,7 +189,7 @@ impl Project {
     pub fn is_other_application(
         &self,
         machine: &str,
-        deployed: &quorate_responses::project::Project,
+        deployed: &quorate_operations::project::Project,
     ) -> bool {
         let own = Origin {
             machine: machine.to_owned(),
@@ -254,9 +253,7 @@ impl Project {
     /// that share a directory with any of them. Without names, these are all services.
     pub fn selected(&self, names: &BTreeSet<String>) -> Vec<&Service> {
         let directories = |service: &Service| {
-            let volumes = list(&service.definition, "/volumes")
-                .iter()
-                .map(|it| text(it, "/name"));
+            let volumes = service.definition.volumes.iter().map(|it| it.name.clone());
             BTreeSet::from_iter(volumes.filter(|it| self.seeds.contains_key(it)))
         };
         let is_named = |service: &&Service| {

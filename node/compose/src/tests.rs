@@ -117,7 +117,7 @@ secrets: {key: {file: key.txt}}
         (&short.services[1].definition, &short.services[1].ports),
         (&long.services[1].definition, &long.services[1].ports)
     );
-    let container = &short.services[1].definition["containerDefinitions"][0];
+    let container = &json!(short.services[1].definition)["containerDefinitions"][0];
     assert_eq!(
         (&container["memory"], &container["secrets"][0]["name"]),
         (&json!(512), &json!("/run/secrets/key"))
@@ -137,7 +137,7 @@ fn no_value_from_outside_the_file_is_in_a_definition() {
         &[(".env", "PW=hunter2\n"), ("web.env", "TOKEN=sesame\n")],
     )
     .unwrap();
-    let definition = found.services[0].definition.to_string();
+    let definition = json!(found.services[0].definition).to_string();
     assert!(
         !definition.contains("hunter2")
             && !definition.contains("sesame")
@@ -284,7 +284,7 @@ services:
         ]
     );
     assert_eq!(
-        project.services[1].definition["volumes"][0]["name"],
+        json!(project.services[1].definition)["volumes"][0]["name"],
         seeds[2].0
     );
     assert_eq!(Vec::from_iter(project.secrets.values()), ["a"]);
@@ -315,7 +315,7 @@ fn a_single_file_that_sqlite_may_write_is_a_risk() {
 #[test]
 fn a_health_check_has_the_default_timeout_of_compose() {
     let project = project("services: {a: {image: i, healthcheck: {test: x}}}", &[]).unwrap();
-    let container = &project.services[0].definition["containerDefinitions"][0];
+    let container = &json!(project.services[0].definition)["containerDefinitions"][0];
     assert_eq!(container["healthCheck"]["timeout"], 30);
 }
 
@@ -333,7 +333,7 @@ volumes: {static: , certs: , data: , dumps: }
 "#;
     let project = project(text, &[]).unwrap();
     let colocated = project.services.iter().filter(|one| {
-        let points = &one.definition["containerDefinitions"][0]["mountPoints"];
+        let points = &json!(one.definition)["containerDefinitions"][0]["mountPoints"];
         points.to_string().contains("my-shop_quorate-colocation")
     });
     assert_eq!(
@@ -359,7 +359,9 @@ volumes:
     for service in project(text, &[]).unwrap().services {
         let (name, is_sticky) = (
             &*service.name,
-            service.definition.to_string().contains("quorate.sticky"),
+            json!(service.definition)
+                .to_string()
+                .contains("quorate.sticky"),
         );
         assert_eq!(is_sticky, !matches!(name, "nfs" | "ordered"), "{name}");
         assert!(is_sticky || service.stops_first, "{name}");
@@ -527,17 +529,21 @@ fn repeated_includes_are_bounded() {
 fn data_that_compose_keeps_under_another_name_is_a_risk() {
     let text = "services: {a: {image: i, volumes: ['data:/d', /anonymous]}}\nvolumes: {data: }";
     let project = project(text, &[]).unwrap();
-    let volumes = quorate_presentation::list(&project.services[0].definition, "/volumes");
+    let definition = json!(project.services[0].definition);
+    let volumes = quorate_presentation::list(&definition, "/volumes");
     let new = volumes
         .iter()
         .map(|it| quorate_presentation::text(it, "/name"))
         .collect();
     let engine = handover::Engine {
-        containers: vec![json!({
-            "Config": {"Labels": {"com.docker.compose.service": "a"}},
-            "Mounts": [{"Type": "volume", "Name": "0f", "Destination": "/anonymous"}],
-        })],
-        volumes: vec![json!({"Name": "my_shop_data"})],
+        containers: vec![
+            serde_json::from_value(json!({
+                "Config": {"Labels": {"com.docker.compose.service": "a"}},
+                "Mounts": [{"Type": "volume", "Name": "0f", "Destination": "/anonymous"}],
+            }))
+            .unwrap(),
+        ],
+        volumes: vec![serde_json::from_value(json!({"Name": "my_shop_data"})).unwrap()],
         stopped_at: None,
         runs_all_tasks: true,
     };

@@ -39,25 +39,20 @@ fn read(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Decodes UTF-8 or UTF-16. Without a byte order mark, a zero byte in the first character identifies UTF-16 and its byte order.
+/// Decodes UTF-8, or UTF-16 with a byte order mark.
 fn decode(bytes: &[u8]) -> io::Result<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-        text.ok_or_else(|| io::Error::other("it is not valid UTF-16"))
+    let (text, encoding, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // No text file has a zero character, but UTF-16 without a byte order mark reads as UTF-8 with many of them.
+    let Some(place) = text.find(|character| {
+        character == '\0' || is_malformed && character == char::REPLACEMENT_CHARACTER
+    }) else {
+        return Ok(text.into_owned());
     };
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => utf16(u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => utf16(u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let line = bytes[..error.utf8_error().valid_up_to()]
-                .split(|byte| *byte == b'\n')
-                .count();
-            io::Error::other(format!("line {line} is not UTF-8; save the file as UTF-8"))
-        })?,
-    };
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    let line = text[..place].split('\n').count();
+    Err(io::Error::other(format!(
+        "line {line} is not {}; save the file as UTF-8",
+        encoding.name()
+    )))
 }
 
 /// Parses YAML. Only `true` and `false` are booleans, so that a value such as `no` or `on` stays text.

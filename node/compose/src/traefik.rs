@@ -5,8 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_presentation::text;
-
 use super::domains::{Site, is_host, publisher};
 use super::item::Result;
 use super::{Options, Project, Service};
@@ -235,7 +233,7 @@ impl<'a> Router<'a> {
 /// Why no label can be applied. A project's own Traefik may have restrictions in its configuration, which is not read.
 fn obstacle(services: &[Service]) -> Option<String> {
     let is_traefik = |service: &&Service| {
-        let image = text(&service.definition, "/containerDefinitions/0/image");
+        let image = &service.definition.main().image;
         image
             .rsplit('/')
             .next()

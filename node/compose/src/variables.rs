@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_responses::project::Variable;
+use quorate_operations::project::Variable;
 
 use super::budget::{Budget, VALUE_BYTES};
 use super::yaml::Document;

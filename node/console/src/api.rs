@@ -23,23 +23,6 @@ pub struct ApiCall {
     pub at: Option<String>,
 }
 
-pub(crate) fn call(service: &'static str, operation: &'static str, input: Value) -> ApiCall {
-    ApiCall {
-        service,
-        operation,
-        input,
-        at: None,
-    }
-}
-
-pub(crate) fn ecs(operation: &'static str, input: Value) -> ApiCall {
-    call("ecs", operation, input)
-}
-
-pub(crate) fn quorate(operation: &'static str, input: Value) -> ApiCall {
-    call("quorate", operation, input)
-}
-
 /// Why a call or a page failed.
 #[derive(Clone, Debug)]
 pub struct ApiError {

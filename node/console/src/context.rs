@@ -2,13 +2,13 @@
 
 use futures::future::try_join_all;
 use percent_encoding::percent_decode_str;
+use quorate_operations::{Call, Paged, Request as ApiRequest, WithJson};
+use quorate_operations::{admin, ecs};
 use quorate_presentation::short;
-use quorate_responses::{admin, ecs};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::Request;
-use crate::api::{ApiCall, ApiError, Result, ecs, quorate};
+use crate::api::{ApiCall, ApiError, Result};
 use crate::url::{Params, Url};
 
 pub(crate) const DEFAULT_CLUSTER: &str = "default";
@@ -16,10 +16,6 @@ pub(crate) const DEFAULT_CLUSTER: &str = "default";
 pub(crate) const ITEMS_MAX: usize = 5000;
 /// The most clusters in the selector and the overview.
 pub(crate) const CLUSTERS_MAX: usize = 100;
-
-/// The type of a response.
-pub(crate) trait Response: DeserializeOwned + Default {}
-impl<T: DeserializeOwned + Default> Response for T {}
 
 pub(crate) struct Context {
     pub(crate) request: Request,
@@ -57,7 +53,10 @@ impl Context {
     /// Finds the user's clusters, and chooses one if the URL names none.
     pub(crate) async fn load_clusters(&mut self) {
         let listed: Result<ecs::ListClustersResponse> = self
-            .send_if_allowed(ecs("ListClusters", json!({"maxResults": CLUSTERS_MAX})))
+            .send_if_allowed(ecs::ListClusters {
+                max_results: Some(CLUSTERS_MAX as u64),
+                ..Default::default()
+            })
             .await;
         let is_denied = listed.as_ref().is_err_and(|error| error.status == 403);
         match listed {
@@ -65,7 +64,10 @@ impl Context {
                 for arn in &found.cluster_arns {
                     let name = short(arn).to_owned();
                     if self
-                        .check(&ecs("ListServices", json!({"cluster": name})))
+                        .check(&ecs::ListServices {
+                            cluster: name.clone(),
+                            ..Default::default()
+                        })
                         .await
                         .is_ok()
                     {
@@ -141,98 +143,114 @@ impl Context {
     }
 
     /// Calls an operation on the present state.
-    pub(crate) async fn send<R: Response>(&self, call: ApiCall) -> Result<R> {
-        Ok(quorate_responses::read(self.execute(call).await?)?)
+    pub(crate) async fn send<R: ApiRequest>(&self, request: R) -> Result<R::Response> {
+        Ok(quorate_operations::read(
+            self.execute(request.to_call()).await?,
+        )?)
     }
 
-    /// Calls an operation, and returns its response as untyped JSON.
-    pub(crate) async fn execute(&self, call: ApiCall) -> Result<Value> {
-        let needs_leader = !matches!(
-            call.operation,
-            "ListNodes" | "DescribeUpgrade" | "DescribeAccess"
-        );
+    /// Calls an operation on the present state, and returns its response as untyped JSON.
+    pub(crate) async fn execute(&self, call: Call) -> Result<Value> {
+        self.execute_at(call, None).await
+    }
+
+    async fn execute_at(
+        &self,
+        Call {
+            service,
+            operation,
+            input,
+        }: Call,
+        at: Option<String>,
+    ) -> Result<Value> {
+        let needs_leader = ![
+            admin::ListNodes::OPERATION,
+            admin::DescribeUpgrade::OPERATION,
+            admin::DescribeAccess::OPERATION,
+        ]
+        .contains(&operation);
         match &self.unavailable {
             Some(error) if needs_leader => Err(error.clone()),
-            _ => (self.request.api)(call).await,
+            _ => {
+                (self.request.api)(ApiCall {
+                    service,
+                    operation,
+                    input,
+                    at,
+                })
+                .await
+            }
         }
     }
 
     /// Calls an operation on the state that the page shows.
-    pub(crate) async fn read<R: Response>(&self, call: ApiCall) -> Result<R> {
-        self.send(ApiCall {
-            at: self.at.clone(),
-            ..call
-        })
-        .await
+    pub(crate) async fn read<R: ApiRequest>(&self, request: R) -> Result<R::Response> {
+        Ok(quorate_operations::read(
+            self.execute_at(request.to_call(), self.at.clone()).await?,
+        )?)
+    }
+
+    /// Like [`Self::read`], but keeps the response's JSON too.
+    pub(crate) async fn read_json<R: ApiRequest>(
+        &self,
+        request: R,
+    ) -> Result<WithJson<R::Response>> {
+        Ok(WithJson::new(
+            self.execute_at(request.to_call(), self.at.clone()).await?,
+        )?)
     }
 
     /// Fails with the denial that the call would get. Unlike the call, this leaves nothing in the audit log.
-    pub(crate) async fn check(&self, call: &ApiCall) -> Result<()> {
-        let input =
-            json!({"service": call.service, "operation": call.operation, "input": call.input});
-        let verdict: admin::AccessVerdict = self.send(quorate("DescribeAccess", input)).await?;
-        match &verdict.reason {
-            Some(reason) => Err(ApiError::new(403, "AccessDenied", reason)),
+    pub(crate) async fn check(&self, call: impl Into<Call>) -> Result<()> {
+        match self
+            .send(admin::DescribeAccess::of(call.into()))
+            .await?
+            .reason
+        {
+            Some(reason) => Err(ApiError::new(403, "AccessDenied", &reason)),
             None => Ok(()),
         }
     }
 
     /// Whether to offer an action that makes this call.
-    pub(crate) async fn may(&self, call: &ApiCall) -> bool {
+    pub(crate) async fn may(&self, call: impl Into<Call>) -> bool {
         self.at.is_none() && self.check(call).await.is_ok()
     }
 
     /// Like [`Self::send`], but checks the permission first. Optional parts of a page use it, so that they do not log a denial at every update.
-    pub(crate) async fn send_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
-        self.check(&call).await?;
-        self.send(call).await
+    pub(crate) async fn send_if_allowed<R: ApiRequest>(&self, request: R) -> Result<R::Response> {
+        self.check(request.to_call()).await?;
+        self.send(request).await
     }
 
     /// Like [`Self::send_if_allowed`], but reads at the page's point in time.
-    pub(crate) async fn read_if_allowed<R: Response>(&self, call: ApiCall) -> Result<R> {
-        self.send_if_allowed(ApiCall {
-            at: self.at.clone(),
-            ..call
-        })
-        .await
+    pub(crate) async fn read_if_allowed<R: ApiRequest>(&self, request: R) -> Result<R::Response> {
+        self.check(request.to_call()).await?;
+        self.read(request).await
     }
 
     /// The items of all pages, up to [`ITEMS_MAX`].
-    pub(crate) async fn read_all<R: Response, T>(
-        &self,
-        mut call: ApiCall,
-        items_of: fn(R) -> Vec<T>,
-    ) -> Result<Vec<T>> {
-        const TOKENS: [(&str, &str); 4] = [
-            ("nextToken", "nextToken"),
-            ("NextToken", "NextToken"),
-            ("NextMarker", "Marker"),
-            ("Marker", "Marker"),
-        ];
-        self.check(&call).await?;
+    pub(crate) async fn read_all<R: Paged + Clone>(&self, mut request: R) -> Result<Vec<R::Item>> {
+        self.check(request.to_call()).await?;
         let mut items = Vec::new();
         loop {
-            let page: Value = self.read(call.clone()).await?;
-            let next = TOKENS
-                .iter()
-                .find_map(|(given, sent)| Some((sent, page.get(given)?.clone())));
-            items.extend(items_of(quorate_responses::read(page)?));
-            match next {
-                Some((sent, token)) if items.len() < ITEMS_MAX => call.input[sent] = token,
-                _ => return Ok(items),
+            let page = self.read(request.clone()).await?;
+            if !request.advance(page, &mut items) || items.len() >= ITEMS_MAX {
+                return Ok(items);
             }
         }
     }
 
     /// Describes `ids`, `at_once` in each call, and returns the items in order.
-    pub(crate) async fn describe<R: Response, T>(
+    pub(crate) async fn describe<R: ApiRequest, T>(
         &self,
         ids: &[String],
         at_once: usize,
-        items_of: fn(R) -> Vec<T>,
-        call: impl Fn(&[String]) -> ApiCall,
+        items_of: fn(R::Response) -> Vec<T>,
+        request: impl Fn(&[String]) -> R,
     ) -> Result<Vec<T>> {
-        let pages = try_join_all(ids.chunks(at_once).map(|chunk| self.read(call(chunk)))).await?;
+        let pages =
+            try_join_all(ids.chunks(at_once).map(|chunk| self.read(request(chunk)))).await?;
         Ok(pages.into_iter().flat_map(items_of).collect())
     }
 
@@ -247,13 +265,13 @@ impl Context {
     }
 
     /// The only item of a Describe call.
-    pub(crate) async fn read_one<R: Response, T>(
+    pub(crate) async fn read_one<R: ApiRequest, T>(
         &self,
-        call: ApiCall,
-        items_of: fn(R) -> Vec<T>,
+        request: R,
+        items_of: fn(R::Response) -> Vec<T>,
         what: &str,
     ) -> Result<T> {
-        let found = items_of(self.read(call).await?).pop();
+        let found = items_of(self.read(request).await?).pop();
         let then = if self.at.is_some() {
             " at that time"
         } else {

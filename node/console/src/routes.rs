@@ -3,11 +3,10 @@
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use crate::actions::{self, Outcome};
-use crate::api::{ApiError, Result, quorate};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::pages::{
     access, alarms, balancers, chaos, control_plane, definitions, history, images, instances, logs,
@@ -62,7 +61,9 @@ async fn resolve_moment(cx: &mut Context) -> Result<Option<String>> {
         return Ok(None);
     };
     let resolved: admin::History = cx
-        .send(quorate("DescribeHistory", json!({"at": at})))
+        .send(admin::DescribeHistory {
+            at: Some(at.clone()),
+        })
         .await?;
     cx.clock_s = resolved.time.unwrap_or(cx.clock_s);
     let is_age = resolved.time.is_some() && at.parse::<Timestamp>().is_err();

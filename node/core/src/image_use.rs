@@ -6,7 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::DeploymentId;
-use crate::state::{RolloutStatus, Service, ServiceStatus, State, TaskDefinition};
+use crate::state::{RegisteredDefinition, RolloutStatus, Service, ServiceStatus, State};
 
 /// Images that were found unused in an earlier state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,7 +119,7 @@ pub fn for_each_use(state: &State, mut visit: impl FnMut(&str, Option<&String>, 
     }
 }
 
-fn of_definition(visit: Visit<'_>, definition: Option<&TaskDefinition>, user: &str) {
+fn of_definition(visit: Visit<'_>, definition: Option<&RegisteredDefinition>, user: &str) {
     for image in definition.iter().flat_map(|it| it.spec.images()) {
         visit(image, None, user);
     }

@@ -1,9 +1,10 @@
 //! What the scheduler needs to know of log groups and alarms, which are rows of the generic table, and a container's `awslogs` options.
 
+use std::collections::BTreeMap;
+
 use quorate_resources::Resource;
 use quorate_resources::cloudwatch::{Alarm, AlarmState};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::table::Table;
 use crate::time::Millis;
@@ -103,8 +104,8 @@ impl Awslogs {
         "mode",
     ];
 
-    pub(crate) fn of(options: &Value) -> Self {
-        let text = |name: &str| options[name].as_str().unwrap_or_default().to_owned();
+    pub(crate) fn of(options: &BTreeMap<String, String>) -> Self {
+        let text = |name: &str| options.get(name).cloned().unwrap_or_default();
         let group = text("awslogs-group");
         Self {
             missing_group: format!("the log group {group:?}, which does not exist"),
@@ -118,8 +119,13 @@ impl Awslogs {
     }
 
     /// The regular expression of a line that begins an event. The datetime format wins, as in Docker.
-    pub(crate) fn multiline_pattern(options: &Value) -> Option<String> {
-        let text = |name: &str| options[name].as_str().filter(|text| !text.is_empty());
+    pub(crate) fn multiline_pattern(options: &BTreeMap<String, String>) -> Option<String> {
+        let text = |name: &str| {
+            options
+                .get(name)
+                .map(String::as_str)
+                .filter(|text| !text.is_empty())
+        };
         text("awslogs-datetime-format")
             .map(datetime_pattern)
             .or_else(|| text("awslogs-multiline-pattern").map(str::to_owned))

@@ -18,8 +18,8 @@ use crate::ids::{ClusterName, Family, RequestId, ServiceKey};
 use crate::migrate::Rule;
 use crate::state::{
     AccessKey, CapacityProvider, Cluster, FamilyRecord, Instance, NodeRecord, PastTaskSet, Queue,
-    Revision, Service, ServiceDeployment, ServiceEvent, ServiceTokenRecord, State, Task,
-    TaskDefinition, TokenRecord, WaitingTask,
+    RegisteredDefinition, Revision, Service, ServiceDeployment, ServiceEvent, ServiceTokenRecord,
+    State, Task, TokenRecord, WaitingTask,
 };
 use crate::time::Millis;
 use crate::version::StateVersion;
@@ -225,7 +225,7 @@ pub fn read(from: &mut dyn Read) -> Result<State, SnapshotError> {
     read_table(from, |(family, record): (Family, FamilyRecord)| {
         state.put_family(family, record);
     })?;
-    read_table(from, |mut definition: TaskDefinition| {
+    read_table(from, |mut definition: RegisteredDefinition| {
         definition.id.family = state.family(&definition.id.family).0;
         state.put_definition(definition);
     })?;

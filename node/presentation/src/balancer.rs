@@ -1,6 +1,6 @@
 //! Describes the rules of a load balancer's listener as text.
 
-use quorate_responses::elbv2;
+use quorate_operations::elbv2;
 
 /// Which requests a rule matches. Empty for the default rule.
 pub fn conditions(rule: &elbv2::Rule) -> String {
@@ -58,7 +58,7 @@ pub fn action(rule: &elbv2::Rule) -> String {
         (_, groups) => {
             let each = groups
                 .iter()
-                .map(|group| format!("{} (weight {})", name(group), group.weight));
+                .map(|group| format!("{} (weight {})", name(group), group.weight.unwrap_or(0)));
             format!("forward to {}", each.collect::<Vec<_>>().join(", "))
         }
     }

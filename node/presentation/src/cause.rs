@@ -1,6 +1,7 @@
 //! Why a deployment makes no progress: the first of its tasks that failed, or else the service's placement event.
 
-use quorate_responses::{admin, ecs};
+use quorate_operations::{admin, ecs};
+use quorate_resources::reason::StoppedReason;
 
 use crate::short;
 
@@ -79,7 +80,7 @@ impl Cause {
 fn has_failed(task: &ecs::Task) -> bool {
     match task.stop_code.as_str() {
         "TaskFailedToStart" | "EssentialContainerExited" | "InfrastructureHealth" => true,
-        _ => task.stopped_reason.starts_with("Task failed"),
+        _ => StoppedReason::is_unhealthy(&task.stopped_reason),
     }
 }
 
@@ -112,7 +113,7 @@ fn output(task: &ecs::Task, id: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use quorate_responses::read;
+    use quorate_operations::read;
     use serde_json::{Value, json};
 
     use super::*;

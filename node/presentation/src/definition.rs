@@ -1,7 +1,8 @@
 //! Helpers for task definitions that users edit and register again.
 
-use quorate_responses::ecs;
-use serde_json::{Map, Value, json};
+use quorate_operations::ecs;
+use quorate_resources::task_definition::TaskDefinition;
+use serde_json::{Map, Value};
 
 /// The minimum similarity for suggesting a known member (Jaro-Winkler, 0 to 1).
 const SIMILAR: f64 = 0.8;
@@ -20,30 +21,19 @@ const DESCRIBED_ONLY: [&str; 9] = [
 
 /// Whether running this definition in this cluster needs the launch type `FARGATE`, because the default, `EC2`, would fail.
 #[must_use]
-pub fn needs_fargate(definition: &ecs::TaskDefinition, cluster: Option<&ecs::Cluster>) -> bool {
-    let required = &definition.requires_compatibilities;
-    let has_no_capacity = cluster.is_some_and(|it| {
-        it.registered_container_instances_count == 0
-            && it.default_capacity_provider_strategy.is_empty()
-    });
-    required.iter().any(|one| one == "FARGATE") && (required.len() == 1 || has_no_capacity)
-}
-
-/// Sets a container's image. A user who names an image means what its tag is now, so the container loses its image pin.
-pub fn set_image(container: &mut Value, image: &str) {
-    container["image"] = image.into();
-    if let Some(labels) = container
-        .get_mut("dockerLabels")
-        .and_then(Value::as_object_mut)
-    {
-        labels.remove(quorate_resources::profile::PIN_LABEL);
-    }
+pub fn needs_fargate(definition: &TaskDefinition, cluster: Option<&ecs::Cluster>) -> bool {
+    definition.needs_fargate(cluster.is_none_or(|cluster| {
+        cluster.registered_container_instances_count > 0
+            || !cluster.default_capacity_provider_strategy.is_empty()
+    }))
 }
 
 /// Converts a task definition, or a whole DescribeTaskDefinition response with its tags, into a RegisterTaskDefinition request.
 pub fn registrable(mut given: Map<String, Value>) -> Map<String, Value> {
     if let Some(Value::Object(mut inside)) = given.remove("taskDefinition") {
-        let tags = given.remove("tags").filter(|tags| *tags != json!([]));
+        let tags = given
+            .remove("tags")
+            .filter(|tags| tags.as_array().is_none_or(|all| !all.is_empty()));
         inside.extend(tags.map(|tags| ("tags".to_owned(), tags)));
         given = inside;
     }
@@ -70,7 +60,8 @@ pub fn member_hint(path: &str, known: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use quorate_responses::read;
+    use quorate_operations::read;
+    use serde_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Formats the placement scores in a DescribePlacement response.
 
-use quorate_responses::admin;
+use quorate_operations::admin;
 
 /// An instance's value for each placement strategy, in the order in which they are compared.
 pub fn strategy_scores(instance: &admin::Candidate) -> String {

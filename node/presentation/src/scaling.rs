@@ -1,6 +1,6 @@
 //! The policies of Application Auto Scaling.
 
-use quorate_responses::autoscaling;
+use quorate_operations::autoscaling;
 
 /// The metric and the target value of a target tracking policy.
 pub fn tracked(policy: &autoscaling::ScalingPolicy) -> Option<(String, f64)> {

@@ -1,7 +1,7 @@
 //! Schedules and rules, as DescribeSchedules returns them.
 
+use quorate_operations::admin;
 use quorate_resources::events::Target;
-use quorate_responses::admin;
 
 use crate::{short, time};
 

@@ -4,6 +4,7 @@ use std::error::Error as StdError;
 use std::fmt;
 
 use quorate_client::{ClientError, ConfigError, WaitError};
+use quorate_resources::reason::ErrorReason;
 
 use crate::settings::SettingsError;
 
@@ -29,6 +30,16 @@ pub(crate) struct Failure {
     what: String,
     source: Option<Box<dyn StdError + Send + Sync>>,
     next: Option<String>,
+    pub(crate) denial: Option<Denial>,
+}
+
+/// The failures that a caller adds its own hint to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Denial {
+    /// The caller's policies do not allow the call.
+    NotAllowed,
+    /// The resource belongs to another cluster.
+    OtherOwner,
 }
 
 impl Failure {
@@ -43,6 +54,7 @@ impl Failure {
             what: what.into(),
             source: None,
             next: None,
+            denial: None,
         }
     }
 
@@ -75,6 +87,11 @@ impl Failure {
     /// Overrides the exit code, for commands that define their own codes.
     pub(crate) fn coded(mut self, code: u8) -> Self {
         self.code = code;
+        self
+    }
+
+    pub(crate) fn denied(mut self, denial: Denial) -> Self {
+        self.denial = Some(denial);
         self
     }
 
@@ -111,7 +128,10 @@ impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let (exit, next) = classify(&error);
         let what = error.to_string();
-        let failure = match error {
+        let is_denied = error
+            .code()
+            .is_some_and(|code| code.starts_with("AccessDenied"));
+        let mut failure = match error {
             ClientError::Exception { request_id, .. } if !request_id.is_empty() => {
                 Self::new(exit, format!("{what} (request {request_id})"))
             }
@@ -120,6 +140,7 @@ impl From<ClientError> for Failure {
             }
             _ => Self::new(exit, what),
         };
+        failure.denial = is_denied.then_some(Denial::NotAllowed);
         match next {
             Some(next) => failure.next(next),
             None => failure,
@@ -127,11 +148,21 @@ impl From<ClientError> for Failure {
     }
 }
 
+/// The code with which a node has said why it refuses a call.
+pub(crate) fn reason_of(error: &ClientError) -> Option<ErrorReason> {
+    match error {
+        ClientError::Exception { fields, .. } => {
+            ErrorReason::parse(fields.get(ErrorReason::MEMBER)?.as_str()?)
+        }
+        _ => None,
+    }
+}
+
 /// What the user can do after a node failed a call. Returns `None` if the node's message already says what to do.
-fn advice_after_server_error(message: &str) -> Option<&'static str> {
-    if message.contains("quorate recover") {
+fn advice_after_server_error(reason: Option<ErrorReason>) -> Option<&'static str> {
+    if reason == Some(ErrorReason::Leaderless) {
         None
-    } else if message.contains("This node is shutting down") {
+    } else if reason == Some(ErrorReason::ShuttingDown) {
         Some(
             "if the command had no effect, run it again. It goes to another node if QUORATE_ENDPOINTS names one",
         )
@@ -151,7 +182,7 @@ fn classify(error: &ClientError) -> (Exit, Option<&'static str>) {
                 "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key of this cluster; for `quorate dev`: eval \"$(quorate env)\"",
             ),
         ),
-        ClientError::Exception { code, message, .. } => match code.as_str() {
+        ClientError::Exception { code, .. } => match code.as_str() {
             "AccessDeniedException" => (Exit::NotAuthorised, None),
             "UnrecognizedClientException"
             | "InvalidSignatureException"
@@ -170,14 +201,17 @@ fn classify(error: &ClientError) -> (Exit, Option<&'static str>) {
                 Some("`quorate service ls` lists the services"),
             ),
             code if code.contains("NotFound")
-                || message.contains("not found")
-                || message.contains("Unable to describe") =>
+                || matches!(
+                    reason_of(error),
+                    Some(ErrorReason::NotFound | ErrorReason::DefinitionNotFound)
+                ) =>
             {
                 (Exit::NotFound, None)
             }
-            "ServerException" | "ServiceUnavailableException" => {
-                (Exit::Unreachable, advice_after_server_error(message))
-            }
+            "ServerException" | "ServiceUnavailableException" => (
+                Exit::Unreachable,
+                advice_after_server_error(reason_of(error)),
+            ),
             _ => (Exit::Failed, None),
         },
         ClientError::Unreachable { source, .. }

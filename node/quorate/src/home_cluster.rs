@@ -3,20 +3,19 @@
 use std::time::Duration;
 
 use clap::{ArgMatches, CommandFactory as _};
-use quorate_responses::admin::AccessVerdict;
-use serde_json::json;
+use quorate_operations::Request as _;
+use quorate_operations::{admin, ecs};
 use tokio::runtime::Builder;
 
 use crate::access::Access;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::render::short;
-use crate::response::Typed;
+use crate::response::Requests;
 
 const CALL_LIMIT: Duration = Duration::from_secs(3);
 
 pub(crate) fn add_hint(failure: Failure, matches: &ArgMatches) -> Failure {
-    let is_denied =
-        failure.code == Exit::NotAuthorised as u8 && failure.to_string().contains("AccessDenied");
+    let is_denied = failure.denial == Some(crate::failure::Denial::NotAllowed);
     // `up` uses the key's cluster by default, and the other commands need an administrator in any cluster.
     if !is_denied || matches!(matches.subcommand_name(), Some("up" | "key" | "token")) {
         return failure;
@@ -48,9 +47,12 @@ fn unnamed_home(mut matches: &ArgMatches) -> Option<String> {
     let runtime = crate::runtime(&mut Builder::new_current_thread()).ok()?;
     let verdict = runtime.block_on(async {
         let client = Access::of_matches(matches).client_within(CALL_LIMIT).ok()?;
-        let call = json!({"service": "ecs", "operation": "ListClusters"});
-        let answer = client.call_quorate("DescribeAccess", call).await.ok()?;
-        answer.typed::<AccessVerdict>().ok()
+        client
+            .request(&admin::DescribeAccess::of(
+                ecs::ListClusters::default().to_call(),
+            ))
+            .await
+            .ok()
     })?;
     verdict
         .home_cluster

@@ -1,11 +1,11 @@
 //! Completes a unique prefix of a task's or an instance's id. The API takes whole ids only.
 
 use quorate_client::Client;
-use serde_json::json;
+use quorate_operations::ecs;
 
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::list_all;
+use crate::response::Requests;
 
 /// The minimum length of a prefix. A shorter text is likely a typo or the name of a service, such as `db`.
 const DIGITS_MIN: usize = 4;
@@ -66,25 +66,25 @@ impl Kind {
     }
 
     async fn ids(self, client: &Client, cluster: &str) -> Result<Vec<String>, Failure> {
-        let (operation, member, bodies) = match self {
-            Self::Task => (
-                "ListTasks",
-                "taskArns",
-                ["RUNNING", "STOPPED"]
-                    .map(|status| json!({"cluster": cluster, "desiredStatus": status}))
-                    .to_vec(),
-            ),
-            Self::Instance => (
-                "ListContainerInstances",
-                "containerInstanceArns",
-                vec![json!({"cluster": cluster})],
-            ),
+        let tasks = |status: &str| {
+            client.all_pages(ecs::ListTasks {
+                cluster: cluster.to_owned(),
+                desired_status: status.to_owned(),
+                ..Default::default()
+            })
         };
-        let mut ids = Vec::new();
-        for body in bodies {
-            let arns = list_all(client, operation, body, member).await?;
-            ids.extend(arns.iter().map(|arn| short(arn).to_owned()));
-        }
+        let arns = match self {
+            Self::Task => [tasks("RUNNING").await?, tasks("STOPPED").await?].concat(),
+            Self::Instance => {
+                client
+                    .all_pages(ecs::ListContainerInstances {
+                        cluster: cluster.to_owned(),
+                        ..Default::default()
+                    })
+                    .await?
+            }
+        };
+        let mut ids = Vec::from_iter(arns.iter().map(|arn| short(arn).to_owned()));
         // A task that stops between the two calls is in both lists.
         ids.sort();
         ids.dedup();

@@ -4,6 +4,7 @@ use std::path::Path;
 
 pub(crate) use quorate_compose::text_file::{parse_yaml, text};
 use quorate_presentation::definition::member_hint;
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services::ecs::model;
 use serde_json::{Map, Value};
 
@@ -54,6 +55,25 @@ pub(crate) fn check_members(
     .next(member_hint(&member, &known)))
 }
 
+/// Reads a task definition, or a response of DescribeTaskDefinition, as the document of RegisterTaskDefinition.
+pub(crate) fn definition(path: &Path) -> Result<Map<String, Value>, Failure> {
+    let given = quorate_presentation::definition::registrable(object(path)?);
+    check_members(path, "RegisterTaskDefinition", &given)?;
+    Ok(given)
+}
+
+/// Gives a definition its type. A wrong member is named as the API would name it.
+pub(crate) fn parse_definition(given: Map<String, Value>) -> Result<TaskDefinition, Failure> {
+    let given = Value::Object(given);
+    serde_json::from_value(given.clone()).map_err(|error| {
+        let named = model::validate_input("RegisterTaskDefinition", &given).err();
+        Failure::new(
+            Exit::Failed,
+            named.map_or_else(|| error.to_string(), |why| why.message().to_owned()),
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -74,12 +94,11 @@ mod tests {
             "{\"family\": \"é\",\r\n \"cpu\": \"no\"}\r\n",
             "# web\r\nfamily: é\r\ncpu: no\r\n",
         ] {
-            for text in [text.to_owned(), format!("\u{feff}{text}")] {
-                let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-                let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-                for bytes in [little, big, text.into_bytes()] {
-                    assert_eq!(parsed(bytes).unwrap(), json!({"family": "é", "cpu": "no"}));
-                }
+            let marked = format!("\u{feff}{text}");
+            let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            for bytes in [little, big, marked.into_bytes(), text.into()] {
+                assert_eq!(parsed(bytes).unwrap(), json!({"family": "é", "cpu": "no"}));
             }
         }
     }
@@ -91,6 +110,10 @@ mod tests {
             (b"{\"a\": 1, \"a\": 2}", "twice"),
             (b"a: 1\na: 2", "line 2"),
             (b"a: 1\nb: \xe9", "line 2 is not UTF-8"),
+            (
+                b"a\0:\0 \x001\0",
+                "line 1 is not UTF-8; save the file as UTF-8",
+            ),
             (b"", "not an object"),
             (&vec![b' '; 2 << 20], "more than 1048576 bytes"),
         ] {

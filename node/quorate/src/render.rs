@@ -1,17 +1,16 @@
 //! What commands print: tables without borders, or the API's own JSON.
 
-use serde::de::DeserializeOwned;
+use quorate_operations::WithJson;
 use std::io::{self, Write};
 
 use clap::ValueEnum;
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 pub(crate) use quorate_presentation::{row, short, time};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::escape;
 use crate::failure::Failure;
-use crate::response::Typed;
 
 /// The form of a command's output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -50,14 +49,14 @@ pub(crate) fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>)
 }
 
 /// Prints a response in the requested format. `as_table` renders the human-readable form.
-pub(crate) fn show<T: DeserializeOwned + Default>(
+pub(crate) fn show<T>(
     format: Format,
-    json: &Value,
+    response: &WithJson<T>,
     as_table: impl FnOnce(&T) -> String,
 ) -> Result<(), Failure> {
     match format {
-        Format::Table => print(&as_table(&json.clone().typed()?)),
-        Format::Json => print(&format!("{json:#}\n")),
+        Format::Table => print(&as_table(response)),
+        Format::Json => print(&format!("{:#}\n", response.json)),
     }
 }
 

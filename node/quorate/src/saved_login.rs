@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use quorate_responses::admin::Login;
+use quorate_operations::admin::Login;
 use quorate_services::keychain::{remove_secret, write_secret};
 
 use crate::failure::{Exit, Failure};

@@ -2,13 +2,12 @@
 
 use clap::Args;
 use quorate_client::{Client, DESCRIBED_AT_ONCE};
-use quorate_responses::ecs;
-use serde_json::json;
+use quorate_operations::ecs;
 
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::render::short;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct TargetArgs {
@@ -47,13 +46,9 @@ impl TargetArgs {
     pub(crate) async fn resolve(&self, client: &Client) -> Result<Target, Failure> {
         let name = short(&self.target);
         if !self.target.contains(":task/") {
-            let found: ecs::DescribeServicesResponse = client
-                .call(
-                    "DescribeServices",
-                    json!({"cluster": self.cluster, "services": [self.target]}),
-                )
-                .await?
-                .typed()?;
+            let found = client
+                .request(&ecs::DescribeServices::one(&self.cluster, &self.target))
+                .await?;
             if let Some(service) = found.services.first() {
                 return Ok(Target::Service(service.service_name.clone()));
             }
@@ -81,25 +76,25 @@ impl TargetArgs {
             Target::Task(id) if id.len() < 32 => return Err(self.not_found()),
             Target::Task(id) => (vec![id], false),
             Target::Service(service) => (
-                list_all(
-                    client,
-                    "ListTasks",
-                    json!({"cluster": self.cluster, "serviceName": service}),
-                    "taskArns",
-                )
-                .await?,
+                client
+                    .all_pages(ecs::ListTasks {
+                        cluster: self.cluster.clone(),
+                        service_name: service.clone(),
+                        ..Default::default()
+                    })
+                    .await?,
                 true,
             ),
         };
         let mut tasks = Vec::new();
         for ids in ids.chunks(DESCRIBED_AT_ONCE) {
-            let described: ecs::DescribeTasksResponse = client
-                .call(
-                    "DescribeTasks",
-                    json!({"cluster": self.cluster, "tasks": ids}),
-                )
-                .await?
-                .typed()?;
+            let described = client
+                .request(&ecs::DescribeTasks {
+                    cluster: self.cluster.clone(),
+                    tasks: ids.to_vec(),
+                    ..Default::default()
+                })
+                .await?;
             tasks.extend(
                 described
                     .tasks

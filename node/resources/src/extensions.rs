@@ -66,13 +66,9 @@ macro_rules! sparse {
         #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(rename_all = "camelCase", default, deny_unknown_fields)]
         pub struct $name {
-            $($(#[$field_doc])* #[serde(skip_serializing_if = "is_default")] pub $field: $type,)*
+            $($(#[$field_doc])* #[serde(skip_serializing_if = "crate::is_default")] pub $field: $type,)*
         }
     };
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 sparse! {
@@ -146,6 +142,12 @@ impl Extensions {
         label
             .and_then(|text| serde_json::from_str(text).ok())
             .unwrap_or_default()
+    }
+
+    /// The value of [`LABEL`].
+    #[must_use]
+    pub fn to_label(&self) -> String {
+        crate::Document::of(self).text().to_owned()
     }
 
     /// Whether the container cannot work on an agent without [`CAPABILITY`].

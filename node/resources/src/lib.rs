@@ -10,14 +10,15 @@
 
 /// An enumeration that is stored and shown as one of AWS's names.
 macro_rules! named_enum {
-    ($(#[$meta:meta])* $name:ident { $($variant:ident = $text:literal),* $(,)? }) => {
-        $(#[$meta])*
+    ($(#[$meta:meta])* $name:ident { $($(#[$variant_meta:meta])* $variant:ident = $text:literal),* $(,)? }) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        $(#[$meta])*
         pub enum $name {
-            $(#[serde(rename = $text)] $variant),*
+            $($(#[$variant_meta])* #[serde(rename = $text)] $variant),*
         }
 
         impl $name {
+            /// The value with this name.
             pub fn parse(name: &str) -> Option<Self> {
                 match name {
                     $($text => Some(Self::$variant),)*
@@ -25,7 +26,8 @@ macro_rules! named_enum {
                 }
             }
 
-            pub fn as_str(self) -> &'static str {
+            /// The value's name.
+            pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $text),*
                 }
@@ -84,11 +86,15 @@ pub mod host_paths;
 pub mod ids;
 pub mod images;
 pub mod profile;
+pub mod reason;
 #[expect(missing_docs, reason = "AWS documents the members")]
 pub mod route53;
 pub mod shared_ports;
 pub mod sites;
+pub mod span;
 pub mod stateful;
+#[expect(missing_docs, reason = "AWS documents the members")]
+pub mod task_definition;
 pub mod time;
 
 use serde::de::DeserializeOwned;
@@ -123,3 +129,8 @@ pub const STABLE_RANGE: ipnet::Ipv4Net =
 
 /// The start of the names of the console's cookies. Load balancers do not pass such cookies on to applications.
 pub const CONSOLE_COOKIE_PREFIX: &str = "quorate-";
+
+/// Whether a member has its default value, and so need not be serialized.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

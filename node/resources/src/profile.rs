@@ -51,7 +51,7 @@ impl Profile {
     /// The label's value.
     #[must_use]
     pub fn to_label(&self) -> String {
-        serde_json::json!(self).to_string()
+        serde_json::to_value(self).unwrap_or_default().to_string()
     }
 }
 

@@ -3,7 +3,7 @@
 mod blobs;
 mod scaling;
 mod shared;
-mod span;
+mod span_range;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,11 +16,12 @@ pub use quorate_aws::sigv4::AccessKey;
 use quorate_core::network::NetworkSettings;
 use quorate_core::{ArnScope, Policy};
 use quorate_raft::{EngineKind, Timing};
+use quorate_resources::span::Span;
 use quorate_services::keychain::TokenSecret;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 pub use self::scaling::ScalingGroup;
-pub use self::span::{Span, SpanRange};
+pub use self::span_range::SpanRange;
 
 const TLS_NAMES_MAX: usize = 100;
 /// Where the Raft log and the snapshots are, below the data directory.
@@ -506,7 +507,7 @@ macro_rules! as_text {
     )*};
 }
 
-as_text!(Nodes, Token, Span, SpanRange);
+as_text!(Nodes, Token, SpanRange);
 
 #[cfg(test)]
 mod tests {
@@ -515,10 +516,6 @@ mod tests {
 
     #[test]
     fn values_print_as_they_parse() {
-        for text in ["250ms", "60s"] {
-            assert_eq!(text.parse::<Span>().unwrap().to_string(), text);
-        }
-        assert_eq!("2h".parse::<Span>().unwrap().as_millis(), 7_200_000);
         let nodes = "1=a:1/a:2,2=b:1/b:2";
         assert_eq!(nodes.parse::<Nodes>().unwrap().to_string(), nodes);
         let token = format!("4.c0ffee.{}@a:1,b:1", "0f".repeat(32));
@@ -526,9 +523,7 @@ mod tests {
         for wrong in [&token[..70], &token.replace('@', ""), "4.c.d@a:1", ""] {
             assert!(wrong.parse::<Token>().is_err(), "{wrong}");
         }
-        for wrong in ["", "5", "5 s", "5us", "5d", "-1s", "99999999999999999999h"] {
-            assert!(wrong.parse::<Span>().is_err(), "{wrong}");
-        }
+
         assert!("1=a:1/a:2,1=b:1/b:2".parse::<Nodes>().is_err());
     }
 

@@ -368,7 +368,7 @@ impl Observed {
                     .tag
                     .restart_policy
                     .as_ref()
-                    .is_some_and(|policy| policy.restarts(&exit));
+                    .is_some_and(|policy| exit.is_restarted_by(policy));
                 container.phase = if restarts {
                     Phase::AwaitingRestart(exit)
                 } else {

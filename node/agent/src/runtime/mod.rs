@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use quorate_resources::reason::StoppedReason;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use docker::fault_targets::FaultTarget;
@@ -117,13 +118,11 @@ impl Protocol {
 
 /// ECS's words for a container that the kernel killed at its memory limit.
 pub const OUT_OF_MEMORY: &str = "OutOfMemoryError: Container killed due to memory usage";
-/// The start of the reason of a container that the agent has killed to protect its machine.
-const EVICTED: &str = "EvictionError: ";
 
 impl Exit {
     /// Whether the agent has killed the container to protect its machine. A restart would keep the files that caused this.
     pub(crate) fn is_eviction(&self) -> bool {
-        self.reason.starts_with(EVICTED)
+        StoppedReason::Evicted.is_in(&self.reason)
     }
 }
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::from_agent::Body as Outbound;
 use quorate_proto::agent::to_agent::Body as Inbound;
-use quorate_proto::{REMOVED_FROM_CLUSTER, agent as wire};
+use quorate_proto::{REMOVED_INSTANCE, agent as wire};
 use quorate_resources::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -273,12 +273,12 @@ impl Session {
     /// restored cluster may associate this agent's key with an old instance that was removed.
     fn denied(&self, status: &Status) -> AgentError {
         let text = status.message().to_owned();
-        if self
-            .identity
-            .all()
-            .first()
-            .is_some_and(|id| text.contains(&format!("{id} {REMOVED_FROM_CLUSTER}")))
-        {
+        if self.identity.all().first().is_some_and(|id| {
+            status
+                .metadata()
+                .get(REMOVED_INSTANCE)
+                .is_some_and(|removed| removed == id.to_string().as_str())
+        }) {
             self.leave_network();
             return AgentError::Removed(text);
         }

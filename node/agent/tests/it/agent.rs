@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use quorate_agent::{Config, RuntimeChoice, Span};
+use quorate_agent::{Config, RuntimeChoice};
 use quorate_proto::agent as wire;
+use quorate_resources::span::Span;
 use tokio::time::{Instant, sleep};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,7 +30,7 @@ impl TestAgent {
             data_dir: directory.path().to_owned(),
             runtime,
             // Most tests check that ended containers are removed.
-            cleanup_wait: Span::new(Duration::ZERO),
+            cleanup_wait: Span::from_secs(0),
             ..Config::default()
         };
         Self {

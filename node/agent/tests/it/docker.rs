@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
 use std::sync::Once;
-use std::time::Duration;
 
-use quorate_agent::{RuntimeChoice, Span};
+use quorate_agent::RuntimeChoice;
 use quorate_proto::agent as wire;
+use quorate_resources::span::Span;
 
 use crate::agent::{
     FENCING, TestAgent, assignment, checked, container, eventually, shell, stopped, task_id,
@@ -148,7 +148,7 @@ async fn a_container_serves_on_its_port_and_is_gone_when_forgotten() {
 async fn the_logs_of_an_ended_container_can_be_read_until_its_cleanup_wait_is_over() {
     let mut node = Node::start();
     let mut home = idle_agent(&node);
-    home.config.cleanup_wait = Span::new(Duration::from_secs(3600));
+    home.config.cleanup_wait = Span::from_secs(3600);
     home.start();
     let task = task_id();
     let wanted = assignment(&task, vec![shell("main", "echo why; exit 3")]);
@@ -165,7 +165,7 @@ async fn the_logs_of_an_ended_container_can_be_read_until_its_cleanup_wait_is_ov
 
     // The cleanup wait counts from the engine's exit time, so one second has already passed.
     home.kill();
-    home.config.cleanup_wait = Span::new(Duration::from_secs(1));
+    home.config.cleanup_wait = Span::from_secs(1);
     home.start();
     node.host(FENCING + 1, Vec::new()).await;
     eventually("no container is left", || containers(&task).is_empty()).await;

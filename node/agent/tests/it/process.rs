@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use quorate_agent::{RuntimeChoice, Span};
+use quorate_agent::RuntimeChoice;
 use quorate_proto::agent as wire;
+use quorate_resources::span::Span;
 
 use crate::agent::{
     FENCING, TestAgent, assignment, checked, container, eventually, shell, stopped, task_id, text,
@@ -112,7 +112,7 @@ async fn an_essential_exit_ends_the_task_and_nothing_of_it_is_left() {
 async fn what_an_ended_process_said_can_be_read_until_its_cleanup_wait_is_over() {
     let mut node = Node::start();
     let mut home = TestAgent::new(RuntimeChoice::Process, &[node.address]);
-    home.config.cleanup_wait = Span::new(Duration::from_secs(3600));
+    home.config.cleanup_wait = Span::from_secs(3600);
     home.start();
     let task = task_id();
     let wanted = assignment(&task, vec![shell("main", "echo why; exit 3")]);

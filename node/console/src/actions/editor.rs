@@ -1,14 +1,18 @@
 //! The JSON editor for task definitions. It validates while the user types, and points at the line of an error.
 
 use maud::{Markup, html};
+use quorate_operations::Call;
+use quorate_operations::Request as _;
+use quorate_operations::{admin, ecs};
 use quorate_presentation::definition::member_hint;
-use quorate_responses::{admin, ecs};
+use quorate_resources::task_definition::TaskDefinition;
+use serde_json::Map;
+use serde_json::Value;
 use serde_json::value::RawValue;
-use serde_json::{Value, json};
 
 use super::Outcome;
 use super::form::Form;
-use crate::api::{ApiCall, Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::pages::definitions;
 use crate::ui::format::visible;
@@ -25,12 +29,16 @@ const TEMPLATE: &str = r#"{
   ]
 }"#;
 
-pub(crate) fn register(definition: Value) -> ApiCall {
-    ecs("RegisterTaskDefinition", definition)
+/// The call that registers what a user has typed.
+pub(crate) fn register(definition: Map<String, Value>) -> Call {
+    Call::of_document::<TaskDefinition>(definition)
 }
 
-pub(crate) fn any_revision(family: &str) -> ApiCall {
-    register(json!({"family": family}))
+pub(crate) fn any_revision(family: &str) -> TaskDefinition {
+    TaskDefinition {
+        family: family.to_owned(),
+        ..TaskDefinition::default()
+    }
 }
 
 #[derive(Debug)]
@@ -42,10 +50,13 @@ struct Problem {
 
 pub(super) async fn edit(cx: &Context) -> Result<Outcome> {
     let (first, needs) = match cx.param("from") {
-        "" => (TEMPLATE.to_owned(), any_revision("*")),
+        "" => (TEMPLATE.to_owned(), any_revision("*").to_call()),
         from => {
             let source = definitions::source(&definitions::describe(cx, from).await?.json);
-            (format!("{source:#}"), register(source))
+            (
+                format!("{:#}", Value::Object(source.clone())),
+                register(source),
+            )
         }
     };
     // Not trimmed, so that line numbers are those in the browser.
@@ -71,20 +82,22 @@ pub(super) async fn edit(cx: &Context) -> Result<Outcome> {
     );
     let form = form.problem(checked.as_ref().err().map(|problem| show(problem, typed)));
     let submit = async {
-        let registered: ecs::DescribeTaskDefinitionResponse =
-            cx.send(register(checked.unwrap_or_default())).await?;
-        let ecs::TaskDefinition {
-            family, revision, ..
-        } = registered.task_definition;
+        let response = cx.execute(register(checked.unwrap_or_default())).await?;
+        let registered = quorate_operations::read::<ecs::RegisterTaskDefinitionResponse>(response)?
+            .task_definition;
         Ok(Outcome::Redirect(
-            cx.url(&["definitions", &family, &revision.to_string()])
-                .with("done", "register"),
+            cx.url(&[
+                "definitions",
+                &registered.family,
+                &registered.revision.to_string(),
+            ])
+            .with("done", "register"),
         ))
     };
     form.run(cx, &[needs], submit).await
 }
 
-async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Problem> {
+async fn validate(cx: &Context, typed: &str) -> std::result::Result<Map<String, Value>, Problem> {
     let parsed: Value = serde_json::from_str(typed).map_err(|error| Problem {
         message: format!("This is not JSON: {error}."),
         line: Some(error.line().max(1)),
@@ -100,7 +113,7 @@ async fn validate(cx: &Context, typed: &str) -> std::result::Result<Value, Probl
     }
     let definition = definitions::source(&parsed);
     let verdict: admin::Validation = match cx
-        .send_if_allowed(quorate("ValidateTaskDefinition", definition.clone()))
+        .send_if_allowed(admin::ValidateTaskDefinition(definition.clone().into()))
         .await
     {
         // RegisterTaskDefinition validates too.

@@ -1,20 +1,21 @@
 //! The "Launch an image" form. It creates an ECS Express service, which runs an image behind a URL.
 
 use maud::{Markup, html};
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::Request as _;
+use quorate_operations::admin;
 
 use super::Outcome;
 use super::form::{Form, count, number_field, text_field, value};
-use crate::api::{ApiCall, Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::widgets::shell;
 
-pub(crate) fn create_call(cx: &Context, name: &str) -> ApiCall {
-    quorate(
-        "LaunchService",
-        json!({"cluster": cx.cluster, "service": name}),
-    )
+pub(crate) fn create_call(cx: &Context, name: &str) -> admin::LaunchService {
+    admin::LaunchService(admin::LaunchRequest {
+        cluster: Some(cx.cluster.clone()),
+        service: name.to_owned(),
+        ..Default::default()
+    })
 }
 
 /// The fields of the launch form, as the user typed them.
@@ -104,7 +105,7 @@ impl<'a> LaunchInput<'a> {
 
 pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
     let settings: admin::LoadBalancing = cx
-        .send_if_allowed(quorate("DescribeLoadBalancing", json!({})))
+        .send_if_allowed(admin::DescribeLoadBalancing)
         .await
         .unwrap_or_default();
     let is_dev = settings.domain.ends_with(".localhost");
@@ -147,7 +148,7 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
         ..Default::default()
     };
     let submit = async {
-        cx.execute(quorate("LaunchService", json!(request)))
+        cx.send(admin::LaunchService(request))
             .await
             .map(|_| Outcome::Redirect(cx.url(&["services", name.as_str()]).with("done", "create")))
     };
@@ -160,7 +161,7 @@ pub(super) async fn launch(cx: &Context) -> Result<Outcome> {
     .fields(fields)
     .command(command)
     .problem(problem)
-    .run(cx, &[create_call(cx, "*")], submit)
+    .run(cx, &[create_call(cx, "*").to_call()], submit)
     .await
 }
 

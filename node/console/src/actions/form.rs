@@ -2,9 +2,10 @@
 //! the user's input.
 
 use maud::{Markup, html};
+use quorate_operations::Call;
 
 use super::Outcome;
-use crate::api::{ApiCall, ApiError, Result};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::widgets::{Tone, command, message, notice};
@@ -68,7 +69,13 @@ impl Form {
     }
 
     /// Runs a form that makes a single call, and then redirects to the `back` page.
-    pub(super) async fn send(self, cx: &Context, call: ApiCall, done: &str) -> Result<Outcome> {
+    pub(super) async fn send(
+        self,
+        cx: &Context,
+        call: impl Into<Call>,
+        done: &str,
+    ) -> Result<Outcome> {
+        let call = call.into();
         let (next, needs) = (self.back.clone().with("done", done), [call.clone()]);
         self.run(cx, &needs, async {
             cx.execute(call).await.map(|_| Outcome::Redirect(next))
@@ -81,7 +88,7 @@ impl Form {
     pub(super) async fn run(
         self,
         cx: &Context,
-        needs: &[ApiCall],
+        needs: &[Call],
         submit: impl Future<Output = Result<Outcome>>,
     ) -> Result<Outcome> {
         if cx.at.is_some() {
@@ -91,7 +98,7 @@ impl Form {
         }
         if cx.request.form.is_none() {
             for call in needs {
-                cx.check(call).await?;
+                cx.check(call.clone()).await?;
             }
         }
         if !is_submitted(cx) {

@@ -1,12 +1,11 @@
 //! Drains an instance, after showing what would happen, and activates it again.
 
 use maud::{Markup, html};
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::{admin, ecs};
 
 use super::Outcome;
 use super::form::{Form, is_submitted};
-use crate::api::{ApiCall, Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::pages::instances::describe;
 use crate::ui::format::counted;
@@ -15,19 +14,27 @@ use crate::ui::widgets::{self, Tone, notice, shell};
 
 const SHORTFALLS_SHOWN: usize = 20;
 
-pub(crate) fn state_call(cx: &Context, id: &str, status: &str) -> ApiCall {
-    ecs(
-        "UpdateContainerInstancesState",
-        json!({"cluster": cx.cluster, "containerInstances": [id], "status": status}),
-    )
+pub(crate) fn state_call(
+    cx: &Context,
+    id: &str,
+    status: &str,
+) -> ecs::UpdateContainerInstancesState {
+    ecs::UpdateContainerInstancesState {
+        cluster: cx.cluster.clone(),
+        container_instances: vec![id.to_owned()],
+        status: status.to_owned(),
+    }
 }
 
 pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
     describe(cx, id).await?;
-    let forecast = quorate(
-        "DescribePlan",
-        json!({"cluster": cx.cluster, "drain": {"containerInstances": [id]}}),
-    );
+    let forecast = admin::DescribePlan {
+        cluster: Some(cx.cluster.clone()),
+        drain: Some(admin::PlannedDrain {
+            container_instances: vec![id.to_owned()],
+        }),
+        ..Default::default()
+    };
     let shown = if is_submitted(cx) {
         Markup::default()
     } else {
@@ -53,7 +60,7 @@ pub(super) async fn drain(cx: &Context, id: &str) -> Result<Outcome> {
         &["quorate", "instance", "drain", id],
         &[],
     ))
-    .send(cx, state_call(cx, id, "DRAINING"), "drain")
+    .send(cx, &state_call(cx, id, "DRAINING"), "drain")
     .await
 }
 
@@ -100,6 +107,6 @@ pub(super) async fn activate(cx: &Context, id: &str) -> Result<Outcome> {
         &["quorate", "instance", "activate", id],
         &[],
     ))
-    .send(cx, state_call(cx, id, "ACTIVE"), "activate")
+    .send(cx, &state_call(cx, id, "ACTIVE"), "activate")
     .await
 }

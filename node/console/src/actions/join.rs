@@ -1,21 +1,23 @@
 //! Creates a join token, and shows the line that adds a machine.
 
 use maud::html;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::Request as _;
+use quorate_operations::admin;
 
 use super::Outcome;
 use super::form::{Form, count, number_field, select_field, value};
-use crate::api::{ApiCall, Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::widgets::{card, command, moment, shell};
 
-pub(crate) fn token_call(cx: &Context, role: &str, uses: u32) -> ApiCall {
-    quorate(
-        "CreateJoinToken",
-        json!({"role": role, "cluster": (role == "agent").then_some(&cx.cluster), "uses": uses}),
-    )
+pub(crate) fn token_call(cx: &Context, role: &str, uses: u32) -> admin::CreateJoinToken {
+    admin::CreateJoinToken {
+        role: role.to_owned(),
+        cluster: (role == "agent").then_some(&cx.cluster).cloned(),
+        uses: Some(uses),
+        ..Default::default()
+    }
 }
 
 pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
@@ -40,9 +42,10 @@ pub(super) async fn create_token(cx: &Context) -> Result<Outcome> {
     .fields(fields)
     .command(line)
     .problem(problem);
-    let needs = [token_call(cx, role, uses)];
+    let request = token_call(cx, role, uses);
+    let needs = [request.to_call()];
     let submit = async {
-        let token: admin::JoinToken = cx.send(needs[0].clone()).await?;
+        let token: admin::JoinToken = cx.send(request).await?;
         let body = html! { div.padded {
             p { "Run this as root on the new machine. It is shown only once, and expires " (moment(cx, token.expires_at)) "." }
             (command(&format!("quorate join {}", token.token)))

@@ -1,37 +1,40 @@
 //! Runs tasks or creates a service from a task definition.
 
 use maud::{Markup, html};
+use quorate_operations::Request as _;
+use quorate_operations::ecs;
 use quorate_presentation::definition::needs_fargate;
-use quorate_responses::ecs;
-use serde_json::{Value, json};
 
 use super::Outcome;
 use super::form::{Form, count, nonce, number_field, select_field, text_field, value};
-use crate::api::{ApiCall, ApiError, Result, ecs};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::pages::definitions;
 use crate::ui::layout::Page;
 use crate::ui::widgets::{card, shell};
 
-pub(crate) fn task_of(cx: &Context, definition: &str) -> ApiCall {
-    ecs(
-        "RunTask",
-        json!({"cluster": cx.cluster, "taskDefinition": definition}),
-    )
+pub(crate) fn task_of(cx: &Context, definition: &str) -> ecs::RunTask {
+    ecs::RunTask {
+        cluster: cx.cluster.clone(),
+        task_definition: definition.to_owned(),
+        ..Default::default()
+    }
 }
 
-pub(crate) fn service_of(cx: &Context, definition: &str) -> ApiCall {
-    ecs(
-        "CreateService",
-        json!({"cluster": cx.cluster, "serviceName": "*", "taskDefinition": definition}),
-    )
+pub(crate) fn service_of(cx: &Context, definition: &str) -> ecs::CreateService {
+    ecs::CreateService {
+        cluster: cx.cluster.clone(),
+        service_name: "*".into(),
+        task_definition: definition.to_owned(),
+        ..Default::default()
+    }
 }
 
-pub(crate) fn any_task(cx: &Context) -> ApiCall {
+pub(crate) fn any_task(cx: &Context) -> ecs::RunTask {
     task_of(cx, "*")
 }
 
-pub(crate) fn any_service(cx: &Context) -> ApiCall {
+pub(crate) fn any_service(cx: &Context) -> ecs::CreateService {
     service_of(cx, "*")
 }
 
@@ -39,8 +42,8 @@ pub(crate) fn any_service(cx: &Context) -> ApiCall {
 pub(super) struct Launch {
     pub(super) definition: String,
     pub(super) fields: Markup,
-    /// The subnets and security groups that were entered, or else those of the family's service. Null if there are none.
-    pub(super) network: Value,
+    /// The subnets and security groups that were entered, or else those of the family's service.
+    pub(super) network: Option<ecs::NetworkConfiguration>,
     pub(super) launch_type: Option<&'static str>,
     /// Makes a second submission of the same form idempotent.
     pub(super) token: String,
@@ -62,17 +65,20 @@ impl Launch {
             typed
                 .split([',', ' '])
                 .filter(|id| !id.is_empty())
-                .collect::<Value>()
+                .map(str::to_owned)
+                .collect()
         };
         let has_network = !subnets.is_empty() || !groups.is_empty();
         let described = &definitions::describe(cx, definition)
             .await?
             .value
             .task_definition;
-        let needs_network = described.network_mode == "awsvpc";
+        let needs_network = described.is_awsvpc();
         // A user who may not read the cluster gets its default.
         let clusters: ecs::DescribeClustersResponse = cx
-            .read(ecs("DescribeClusters", json!({"clusters": [cx.cluster]})))
+            .read(ecs::DescribeClusters {
+                clusters: vec![cx.cluster.clone()],
+            })
             .await
             .unwrap_or_default();
         let fields = html! {
@@ -82,33 +88,27 @@ impl Launch {
                 (text_field("Security groups", "groups", groups, false, ""))
             } }
         };
-        let mut network = has_network.then(|| json!({"awsvpcConfiguration": {"subnets": ids(subnets), "securityGroups": ids(groups)}}));
+        let mut network =
+            has_network.then(|| ecs::NetworkConfiguration::new(ids(subnets), ids(groups)));
         if needs_network && !has_network {
             network = network_of_service(cx, &described.family).await;
         }
         Ok(Some(Self {
             definition: definition.to_owned(),
             fields,
-            network: network.into(),
+            network,
             launch_type: needs_fargate(described, clusters.clusters.first().map(|it| &it.value))
                 .then_some("FARGATE"),
             token: nonce(cx),
         }))
     }
 
-    fn complete(&self, mut call: ApiCall) -> ApiCall {
-        call.input["networkConfiguration"] = self.network.clone();
-        call.input["launchType"] = self.launch_type.into();
-        call.input["clientToken"] = self.token.as_str().into();
-        call
-    }
-
     /// The equivalent command. With a network configuration it is an `aws` command, because `quorate` has no flags for that.
     fn command(&self, cx: &Context, own: &[&str], aws: &[&str]) -> String {
         match &self.network {
-            Value::Null => shell(&cx.cluster, own, &[]),
-            network => {
-                let network = network.to_string();
+            None => shell(&cx.cluster, own, &[]),
+            Some(network) => {
+                let network = quorate_resources::without_nulls(network).to_string();
                 let mut flags = vec![
                     ("--task-definition", self.definition.as_str()),
                     ("--network-configuration", &network),
@@ -121,15 +121,17 @@ impl Launch {
 }
 
 /// The network of the service that is named after a family, as the services of a project are.
-async fn network_of_service(cx: &Context, family: &str) -> Option<Value> {
-    let call = ecs(
-        "DescribeServices",
-        json!({"cluster": cx.cluster, "services": [family]}),
-    );
-    let mut found: Value = cx.send_if_allowed(call).await.ok()?;
-    found
-        .pointer_mut("/services/0/networkConfiguration")
-        .map(Value::take)
+async fn network_of_service(cx: &Context, family: &str) -> Option<ecs::NetworkConfiguration> {
+    let call = ecs::DescribeServices::one(&cx.cluster, family);
+    let network = cx
+        .send_if_allowed(call)
+        .await
+        .ok()?
+        .services
+        .pop()?
+        .value
+        .network_configuration;
+    network.awsvpc_configuration.is_some().then_some(network)
 }
 
 pub(super) fn needs_definition(cx: &Context, section: &'static str, title: &str) -> Outcome {
@@ -167,8 +169,14 @@ pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
             typed,
         ],
     );
-    let mut call = launch.complete(service_of(cx, &launch.definition));
-    (call.input["serviceName"], call.input["desiredCount"]) = (name.into(), desired.into());
+    let call = ecs::CreateService {
+        service_name: name.to_owned(),
+        desired_count: Some(desired.into()),
+        network_configuration: launch.network.clone(),
+        launch_type: launch.launch_type.unwrap_or_default().to_owned(),
+        client_token: launch.token.clone(),
+        ..service_of(cx, &launch.definition)
+    };
     let form = Form::new(
         "services",
         "Create service".to_owned(),
@@ -179,11 +187,11 @@ pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
     .command(command)
     .problem(problem);
     let submit = async {
-        cx.execute(call)
+        cx.send(call)
             .await
             .map(|_| Outcome::Redirect(cx.url(&["services", name]).with("done", "create")))
     };
-    form.run(cx, &[any_service(cx)], submit).await
+    form.run(cx, &[any_service(cx).to_call()], submit).await
 }
 
 pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
@@ -204,12 +212,17 @@ pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
         ],
         &["aws", "ecs", "run-task", "--count", typed],
     );
-    let mut call = launch.complete(task_of(cx, &launch.definition));
-    call.input["count"] = tasks.into();
+    let call = ecs::RunTask {
+        count: Some(tasks.into()),
+        network_configuration: launch.network.clone(),
+        launch_type: launch.launch_type.unwrap_or_default().to_owned(),
+        client_token: launch.token.clone(),
+        ..task_of(cx, &launch.definition)
+    };
     let form = Form::new("tasks", "Run task".to_owned(), "Run", cx.url(&["tasks"]))
         .fields(html! { (number_field("Tasks", typed, 1)) (launch.fields) });
     let submit = async {
-        let ran: ecs::DescribeTasksResponse = cx.send(call).await?;
+        let ran = cx.send(call).await?;
         let (started, failure) = (
             &ran.tasks[..],
             ran.failures.first().cloned().unwrap_or_default(),
@@ -232,7 +245,8 @@ pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
         any_task(cx)
     } else {
         task_of(cx, &launch.definition)
-    }];
+    }
+    .to_call()];
     form.command(command)
         .problem(problem)
         .run(cx, &needs, submit)

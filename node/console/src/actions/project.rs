@@ -3,23 +3,28 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use maud::{Markup, html};
-use quorate_responses::project::{Action, Plan, Project, Status};
+use quorate_operations::Request as _;
+use quorate_operations::project;
+use quorate_operations::project::{Action, Plan, Project, Status};
 use serde_json::json;
 
 use super::Outcome;
 use super::form::{Form, confirmation_field, hidden_field, is_confirmed, is_submitted, value};
-use crate::api::{ApiCall, ApiError, Result, quorate};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::pages::projects::describe;
 use crate::ui::format::words;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, button, choices, message, notice, shell};
 
-fn rollback_call(operation: &'static str, project: &Project, version: u64) -> ApiCall {
-    quorate(
-        operation,
-        json!({"cluster": project.cluster, "name": project.name, "action": Action::Rollback, "toVersion": version}),
-    )
+fn rollback_to(project: &Project, version: u64) -> project::Submission {
+    project::Submission {
+        cluster: Some(project.cluster.clone()),
+        name: project.name.clone(),
+        action: Action::Rollback,
+        to_version: Some(version),
+        ..Default::default()
+    }
 }
 
 /// The numbers of the versions that the project can return to, newest first.
@@ -41,10 +46,10 @@ pub(crate) async fn offered(cx: &Context, project: &Project) -> Markup {
         return Markup::default();
     };
     let may_roll_back = cx
-        .may(&rollback_call("ApplyProject", project, version))
+        .may(&project::ApplyProject(rollback_to(project, version)))
         .await
         && cx
-            .may(&rollback_call("PlanProject", project, version))
+            .may(&project::PlanProject(rollback_to(project, version)))
             .await;
     button(
         may_roll_back,
@@ -57,7 +62,7 @@ pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
     let project = describe(cx, name).await?;
     let version = chosen_version(cx.param("to"), &project)?;
     let planned: Result<Plan> = cx
-        .send_if_allowed(rollback_call("PlanProject", &project, version))
+        .send_if_allowed(project::PlanProject(rollback_to(&project, version)))
         .await;
     let (plan, refusal) = match planned {
         Ok(plan) => (plan, None),
@@ -91,8 +96,11 @@ pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
     };
     let mut command = vec!["quorate", "rollback", "-p", written_name, "--to", &number];
     command.extend(is_confirmed(cx).then_some("--accept-risks"));
-    let mut call = rollback_call("ApplyProject", &project, version);
-    call.input["acceptRisks"] = has_risks.into();
+    let call = project::ApplyProject(project::Submission {
+        accept_risks: has_risks,
+        ..rollback_to(&project, version)
+    })
+    .to_call();
     let form = Form::new(
         "projects",
         format!("Roll back {name}"),

@@ -1,20 +1,22 @@
 //! Creates a schedule; runs, pauses and resumes a schedule or a rule.
 
 use maud::html;
+use quorate_operations::Request as _;
+use quorate_operations::{admin, events, scheduler};
 use quorate_presentation::schedule::name;
-use quorate_responses::admin;
-use serde_json::json;
 
 use super::Outcome;
 use super::form::{Form, text_field, value};
 use super::launch::{Launch, needs_definition};
-use crate::api::{ApiCall, Result, call, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::pages::schedules::describe;
 use crate::ui::widgets::shell;
 
-pub(crate) fn run_call(cx: &Context) -> ApiCall {
-    quorate("RunSchedule", json!({"source": cx.param("source")}))
+pub(crate) fn run_call(cx: &Context) -> admin::RunSchedule {
+    admin::RunSchedule {
+        source: cx.param("source").to_owned(),
+    }
 }
 
 pub(super) async fn run(cx: &Context) -> Result<Outcome> {
@@ -27,31 +29,35 @@ pub(super) async fn run(cx: &Context) -> Result<Outcome> {
         html! { p { "This starts an extra run now. The next scheduled run does not change." } },
     );
     form.command(shell("", &["quorate", "schedule", "run", &name], &[]))
-        .send(cx, run_call(cx), "run")
+        .send(cx, &run_call(cx), "run")
         .await
 }
 
 /// Builds the call that pauses or resumes a schedule or rule. `verb` is `pause` or `resume`.
-pub(crate) async fn switch_call(cx: &Context, verb: &str) -> Result<ApiCall> {
-    let (of_rule, state) = if verb == "pause" {
-        ("DisableRule", "DISABLED")
-    } else {
-        ("EnableRule", "ENABLED")
-    };
+pub(crate) async fn switch_call(cx: &Context, verb: &str) -> Result<quorate_operations::Call> {
+    let is_enabled = verb != "pause";
     let (kind, rest) = cx.param("source").split_once('/').unwrap_or_default();
     if kind == "rule" {
-        return Ok(call("events", of_rule, json!({"Name": rest})));
+        return Ok(if is_enabled {
+            events::EnableRule {
+                name: rest.to_owned(),
+            }
+            .to_call()
+        } else {
+            events::DisableRule {
+                name: rest.to_owned(),
+            }
+            .to_call()
+        });
     }
     let (group, name) = rest.split_once('/').unwrap_or_default();
-    let mut schedule: serde_json::Value = cx
-        .send_if_allowed(call(
-            "scheduler",
-            "GetSchedule",
-            json!({"GroupName": group, "Name": name}),
-        ))
+    let schedule = cx
+        .send_if_allowed(scheduler::GetSchedule {
+            group_name: group.to_owned(),
+            name: name.to_owned(),
+        })
         .await?;
-    schedule["State"] = state.into();
-    Ok(call("scheduler", "UpdateSchedule", schedule))
+    Ok(schedule.with_state(is_enabled).to_call())
 }
 
 pub(super) async fn switch(cx: &Context, verb: &str) -> Result<Outcome> {
@@ -79,8 +85,11 @@ pub(super) async fn switch(cx: &Context, verb: &str) -> Result<Outcome> {
 }
 
 /// The call of Scheduler that a user must be allowed, to create a schedule.
-pub(crate) fn create_call() -> ApiCall {
-    call("scheduler", "CreateSchedule", json!({"Name": "*"}))
+pub(crate) fn create_call() -> scheduler::CreateSchedule {
+    scheduler::CreateSchedule {
+        name: "*".into(),
+        ..Default::default()
+    }
 }
 
 pub(super) async fn create(cx: &Context) -> Result<Outcome> {
@@ -122,8 +131,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
         ..Default::default()
     };
     let submit = async {
-        cx.execute(quorate("CreateTaskSchedule", json!(request)))
-            .await?;
+        cx.send(admin::CreateTaskSchedule(request.clone())).await?;
         Ok(Outcome::Redirect(
             cx.url(&["schedules", "runs"])
                 .with("source", format!("schedule/default/{name}"))
@@ -139,7 +147,7 @@ pub(super) async fn create(cx: &Context) -> Result<Outcome> {
     )
     .fields(fields)
     .command(command)
-    .run(cx, &[create_call()], submit)
+    .run(cx, &[create_call().to_call()], submit)
     .await
 }
 

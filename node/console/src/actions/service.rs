@@ -1,14 +1,14 @@
 //! Actions on a service: scale, restart, deploy an image, roll back, continue and delete.
 
 use maud::{Markup, html};
+use quorate_operations::Request as _;
+use quorate_operations::ecs;
+use quorate_operations::project::PROJECT_TAG;
 use quorate_presentation::short;
-use quorate_responses::ecs;
-use quorate_responses::project::PROJECT_TAG;
-use serde_json::{Value, json};
 
 use super::form::{Form, count, hidden_field, number_field, select_field, text_field, value};
 use super::{Outcome, editor};
-use crate::api::{ApiCall, ApiError, Result, ecs};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::pages::definitions;
 use crate::pages::service::deployments::{self, Deployment};
@@ -18,36 +18,57 @@ use crate::ui::widgets::{Tone, button, notice, primary_button, shell};
 /// As many revisions as one call describes.
 const ROLLBACK_CANDIDATES_MAX: usize = 20;
 
-fn update(cx: &Context, name: &str, member: &str, value: impl Into<Value>) -> ApiCall {
-    ecs(
-        "UpdateService",
-        json!({"cluster": cx.cluster, "service": name, member: value.into()}),
-    )
+/// An update of the service that changes nothing yet.
+fn update(cx: &Context, name: &str) -> ecs::UpdateService {
+    ecs::UpdateService {
+        cluster: cx.cluster.clone(),
+        service: name.to_owned(),
+        ..Default::default()
+    }
 }
 
-fn restart_call(cx: &Context, name: &str) -> ApiCall {
-    update(cx, name, "forceNewDeployment", true)
+fn deploy_call(cx: &Context, name: &str, definition: &str) -> ecs::UpdateService {
+    ecs::UpdateService {
+        task_definition: definition.to_owned(),
+        ..update(cx, name)
+    }
 }
 
-fn stop_call(deployment: &str) -> ApiCall {
-    ecs(
-        "StopServiceDeployment",
-        json!({"serviceDeploymentArn": deployment, "stopType": "ROLLBACK"}),
-    )
+fn scale_call(cx: &Context, name: &str, count: u64) -> ecs::UpdateService {
+    ecs::UpdateService {
+        desired_count: Some(count),
+        ..update(cx, name)
+    }
 }
 
-fn continue_call(deployment: &str, hook: &str) -> ApiCall {
-    ecs(
-        "ContinueServiceDeployment",
-        json!({"serviceDeploymentArn": deployment, "hookId": hook, "action": "CONTINUE"}),
-    )
+fn restart_call(cx: &Context, name: &str) -> ecs::UpdateService {
+    ecs::UpdateService {
+        force_new_deployment: true,
+        ..update(cx, name)
+    }
 }
 
-fn delete_call(cx: &Context, name: &str) -> ApiCall {
-    ecs(
-        "DeleteService",
-        json!({"cluster": cx.cluster, "service": name, "force": true}),
-    )
+fn stop_call(deployment: &str) -> ecs::StopServiceDeployment {
+    ecs::StopServiceDeployment {
+        service_deployment_arn: deployment.to_owned(),
+        stop_type: "ROLLBACK".into(),
+    }
+}
+
+fn continue_call(deployment: &str, hook: &str) -> ecs::ContinueServiceDeployment {
+    ecs::ContinueServiceDeployment {
+        service_deployment_arn: deployment.to_owned(),
+        hook_id: hook.to_owned(),
+        action: "CONTINUE".into(),
+    }
+}
+
+fn delete_call(cx: &Context, name: &str) -> ecs::DeleteService {
+    ecs::DeleteService {
+        cluster: cx.cluster.clone(),
+        service: name.to_owned(),
+        force: true,
+    }
 }
 
 fn form(cx: &Context, name: &str, verb: &'static str) -> Form {
@@ -103,17 +124,15 @@ pub(crate) async fn offered(
         .map(|one| one.0.service_deployment_arn.clone())
         .unwrap_or_default();
     let may_update = service.deployment_controller.r#type == "ECS"
-        && cx
-            .may(&update(cx, name, "taskDefinition", definition.as_str()))
-            .await;
+        && cx.may(&deploy_call(cx, name, definition)).await;
     let may_deploy = may_update
         && cx
             .may(&editor::any_revision(
                 short(definition).split(':').next().unwrap_or_default(),
             ))
             .await;
-    let may_scale = service.scheduling_strategy != "DAEMON"
-        && cx.may(&update(cx, name, "desiredCount", 1)).await;
+    let may_scale =
+        service.scheduling_strategy != "DAEMON" && cx.may(&scale_call(cx, name, 1)).await;
     let may_restart = service.deployment_controller.r#type == "ECS"
         && service.desired_count > 0
         && cx.may(&restart_call(cx, name)).await;
@@ -155,7 +174,7 @@ pub(super) async fn scale(cx: &Context, name: &str) -> Result<Outcome> {
         &["quorate", "service", "update", name],
         &[("--desired-count", typed)],
     ));
-    form.send(cx, update(cx, name, "desiredCount", desired), "scale")
+    form.send(cx, &scale_call(cx, name, desired.into()), "scale")
         .await
 }
 
@@ -175,7 +194,7 @@ pub(super) async fn restart(cx: &Context, name: &str) -> Result<Outcome> {
     form(cx, name, "Restart")
         .fields(fields)
         .command(shell(&cx.cluster, &command, &[]))
-        .send(cx, restart_call(cx, name), "restart")
+        .send(cx, &restart_call(cx, name), "restart")
         .await
 }
 
@@ -183,10 +202,8 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     let service = describe(cx, name).await?;
     let current = service.task_definition.clone();
     let described = definitions::describe(cx, &current).await?;
-    let (mut source, containers) = (
-        definitions::source(&described.json),
-        &described.task_definition.container_definitions,
-    );
+    let containers = &described.task_definition.container_definitions;
+    let mut source = described.value.clone().into_registrable();
     let names: Vec<&String> = containers.iter().map(|one| &one.name).collect();
     let first = containers.first().cloned().unwrap_or_default();
     let (container, image) = (
@@ -195,10 +212,7 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     );
     let place = names.iter().position(|one| *one == container);
     if let Some(place) = place {
-        quorate_presentation::definition::set_image(
-            &mut source["containerDefinitions"][place],
-            image,
-        );
+        source.container_definitions[place].set_image(image);
     }
     let problem = if image.is_empty() {
         Some("Enter an image.")
@@ -227,19 +241,15 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
             &["quorate", "deploy", name],
             &[("--image", &argument)],
         ));
-    let needs = [
-        editor::register(source),
-        update(cx, name, "taskDefinition", current),
-    ];
+    let needs = [source.to_call(), deploy_call(cx, name, &current).to_call()];
     let submit = async {
         // Checked first, so that a denial leaves no unused revision.
-        cx.check(&needs[1]).await?;
-        let registered: ecs::DescribeTaskDefinitionResponse = cx.send(needs[0].clone()).await?;
-        cx.execute(update(
+        cx.check(needs[1].clone()).await?;
+        let registered = cx.send(source).await?;
+        cx.send(deploy_call(
             cx,
             name,
-            "taskDefinition",
-            registered.task_definition.task_definition_arn,
+            &registered.task_definition.task_definition_arn,
         ))
         .await?;
         Ok(Outcome::Redirect(
@@ -272,7 +282,7 @@ pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
         );
         (
             "This starts a deployment of ",
-            update(cx, name, "taskDefinition", definition),
+            deploy_call(cx, name, definition).to_call(),
             command,
         )
     } else {
@@ -286,7 +296,7 @@ pub(super) async fn roll_back(cx: &Context, name: &str) -> Result<Outcome> {
         );
         (
             "This stops the deployment in progress and returns to ",
-            stop_call(deployment),
+            stop_call(deployment).to_call(),
             command,
         )
     };
@@ -321,7 +331,7 @@ pub(super) async fn resume(cx: &Context, name: &str) -> Result<Outcome> {
         &["aws", "ecs", "continue-service-deployment"],
         &options,
     ));
-    form.send(cx, continue_call(deployment, hook), "continue")
+    form.send(cx, &continue_call(deployment, hook), "continue")
         .await
 }
 
@@ -336,6 +346,6 @@ pub(super) async fn delete(cx: &Context, name: &str) -> Result<Outcome> {
         &["quorate", "service", "delete", name, "--force"],
         &[],
     ))
-    .send(cx, delete_call(cx, name), "delete")
+    .send(cx, &delete_call(cx, name), "delete")
     .await
 }

@@ -1,11 +1,12 @@
 //! Stops a task, or opens a shell in it.
 
 use maud::html;
-use serde_json::json;
+use quorate_operations::Request as _;
+use quorate_operations::ecs;
 
 use super::Outcome;
 use super::form::{Form, text_field, value};
-use crate::api::{ApiCall, Result, ecs};
+use crate::api::Result;
 use crate::assets;
 use crate::context::Context;
 use crate::pages::task::describe;
@@ -13,11 +14,15 @@ use crate::ui::layout::Page;
 use crate::ui::widgets::card;
 use crate::ui::widgets::shell;
 
-pub(crate) fn stop_call(cx: &Context, id: &str, reason: &str) -> ApiCall {
-    ecs(
-        "StopTask",
-        json!({"cluster": cx.cluster, "task": id, "reason": Some(reason).filter(|reason| !reason.is_empty())}),
-    )
+pub(crate) fn stop_call(cx: &Context, id: &str, reason: &str) -> ecs::StopTask {
+    ecs::StopTask {
+        cluster: cx.cluster.clone(),
+        task: id.to_owned(),
+        reason: Some(reason)
+            .filter(|reason| !reason.is_empty())
+            .unwrap_or_default()
+            .to_owned(),
+    }
 }
 
 pub(super) async fn stop(cx: &Context, id: &str) -> Result<Outcome> {
@@ -40,15 +45,23 @@ pub(super) async fn stop(cx: &Context, id: &str) -> Result<Outcome> {
         &["quorate", "task", "stop", id],
         &[("--reason", reason)],
     ))
-    .send(cx, stop_call(cx, id, reason), "stop")
+    .send(cx, &stop_call(cx, id, reason), "stop")
     .await
 }
 
-pub(crate) fn shell_call(cx: &Context, id: &str, container: &str, command: &str) -> ApiCall {
-    ecs(
-        "ExecuteCommand",
-        json!({"cluster": cx.cluster, "task": id, "container": container, "command": command, "interactive": true}),
-    )
+pub(crate) fn shell_call(
+    cx: &Context,
+    id: &str,
+    container: &str,
+    command: &str,
+) -> ecs::ExecuteCommand {
+    ecs::ExecuteCommand {
+        cluster: cx.cluster.clone(),
+        task: id.to_owned(),
+        container: container.to_owned(),
+        command: command.to_owned(),
+        interactive: true,
+    }
 }
 
 pub(super) async fn open_shell(cx: &Context, id: &str) -> Result<Outcome> {
@@ -80,10 +93,7 @@ pub(super) async fn open_shell(cx: &Context, id: &str) -> Result<Outcome> {
         (text_field("Command", "command", command, true, "The audit log records who opens the shell."))
     };
     let submit = async {
-        let session = cx
-            .send::<quorate_responses::ecs::ExecuteCommandResponse>(call.clone())
-            .await?
-            .session;
+        let session = cx.send(call.clone()).await?.session;
         let path = session
             .stream_url
             .split_once("://")
@@ -103,6 +113,6 @@ pub(super) async fn open_shell(cx: &Context, id: &str) -> Result<Outcome> {
         .fields(fields)
         .command(line)
         .problem(problem)
-        .run(cx, std::slice::from_ref(&call), submit)
+        .run(cx, &[call.to_call()], submit)
         .await
 }

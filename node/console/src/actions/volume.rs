@@ -1,28 +1,35 @@
 //! Actions on a sticky volume: back it up, and restore a backup. Each action starts a job, and leads to the job's page.
 
 use maud::{Markup, html};
+use quorate_operations::Request;
+use quorate_operations::admin;
+use quorate_operations::admin::{BackedUpVolume, VolumeBackup, VolumeJob};
 use quorate_presentation::{bytes, time};
 use quorate_resources::extensions::COLOCATION_SUFFIX;
-use quorate_responses::admin::{BackedUpVolume, VolumeBackup, VolumeJob};
-use serde_json::json;
 
 use super::Outcome;
 use super::form::{Form, confirmation_field, is_confirmed, is_submitted, value};
-use crate::api::{ApiCall, ApiError, Result, quorate};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::pages::volumes::{describe, flaw};
 use crate::ui::format::{age, joined};
 use crate::ui::widgets::{button, primary_button, shell};
 
-fn backup_call(cx: &Context, name: &str) -> ApiCall {
-    quorate("BackUpVolume", json!({"cluster": cx.cluster, "name": name}))
+fn backup_call(cx: &Context, name: &str) -> admin::BackUpVolume {
+    admin::BackUpVolume(admin::VolumeJobRequest {
+        cluster: Some(cx.cluster.clone()),
+        name: name.to_owned(),
+        ..Default::default()
+    })
 }
 
-fn restore_call(cx: &Context, name: &str, backup: &str) -> ApiCall {
-    quorate(
-        "RestoreVolume",
-        json!({"cluster": cx.cluster, "name": name, "backup": backup}),
-    )
+fn restore_call(cx: &Context, name: &str, backup: &str) -> admin::RestoreVolume {
+    admin::RestoreVolume(admin::VolumeJobRequest {
+        cluster: Some(cx.cluster.clone()),
+        name: name.to_owned(),
+        backup: Some(backup.to_owned()),
+        ..Default::default()
+    })
 }
 
 /// The buttons of the actions that apply now and that the user may take.
@@ -124,8 +131,13 @@ fn summary(cx: &Context, backup: &VolumeBackup) -> String {
     )
 }
 
-async fn start_job(cx: &Context, name: &str, form: Form, call: ApiCall) -> Result<Outcome> {
-    let needs = [call.clone()];
+async fn start_job(
+    cx: &Context,
+    name: &str,
+    form: Form,
+    call: impl Request<Response = VolumeJob>,
+) -> Result<Outcome> {
+    let needs = [call.to_call()];
     let submit = async {
         let job: VolumeJob = cx.send(call).await?;
         Ok(Outcome::Redirect(

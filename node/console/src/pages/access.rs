@@ -1,10 +1,10 @@
 //! Access keys, users and roles.
 
+use futures::TryFutureExt;
 use maud::html;
-use quorate_responses::{admin, iam};
-use serde_json::json;
+use quorate_operations::{admin, iam};
 
-use crate::api::{Result, call, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
@@ -12,18 +12,10 @@ use crate::ui::widgets::{empty_state, section};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (keys, users, roles) = futures::join!(
-        cx.read_all(
-            quorate("ListAccessKeys", json!({})),
-            |page: admin::AccessKeyList| page.access_keys
-        ),
-        cx.read_all(
-            call("iam", "ListUsers", json!({})),
-            |page: iam::ListUsersResponse| page.users
-        ),
-        cx.read_all(
-            call("iam", "ListRoles", json!({})),
-            |page: iam::ListRolesResponse| page.roles
-        ),
+        cx.read_if_allowed(admin::ListAccessKeys(admin::AccessKeyRequest::default()))
+            .map_ok(|page: admin::AccessKeyList| page.access_keys),
+        cx.read_all(iam::ListUsers::default()),
+        cx.read_all(iam::ListRoles::default()),
     );
     let no_keys = empty_state(
         "Keys in the settings of nodes are not listed. Create a key for each person:",

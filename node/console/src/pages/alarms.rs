@@ -1,13 +1,11 @@
 //! CloudWatch alarms: what each watches, its graph and its changes.
 
 use maud::{Markup, html};
-use quorate_responses::cloudwatch::{
-    DescribeAlarmHistoryOutput, DescribeAlarmsOutput, MetricAlarm, MetricDataQuery,
-};
-use serde_json::{Value, json};
+use quorate_operations::cloudwatch;
+use quorate_operations::cloudwatch::{DescribeAlarmsOutput, MetricAlarm, MetricDataQuery};
 
 use super::service::charts::points;
-use crate::api::{Result, call};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::chart::{Window, with_threshold};
 use crate::ui::format::duration;
@@ -73,7 +71,7 @@ fn period_s(alarm: &MetricAlarm) -> i64 {
     let of_queries = alarm
         .metrics
         .iter()
-        .map(|it| it.period.max(it.metric_stat.period));
+        .map(|it| it.period.unwrap_or(0).max(it.metric_stat.period));
     of_queries
         .chain([alarm.period])
         .find(|it| *it > 0)
@@ -81,12 +79,7 @@ fn period_s(alarm: &MetricAlarm) -> i64 {
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let rows = cx
-        .read_all(
-            call("cloudwatch", "DescribeAlarms", json!({})),
-            |it: DescribeAlarmsOutput| it.metric_alarms,
-        )
-        .await?;
+    let rows = cx.read_all(cloudwatch::DescribeAlarms::default()).await?;
     let columns = Columns::of(&rows)
         .with("Alarm", Kind::Text, |it| &it.alarm_name)
         .with("State", Kind::Status, |it| &it.state_value)
@@ -106,21 +99,40 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     ))
 }
 
-async fn graph(cx: &Context, alarm: &MetricAlarm, stored: &Value) -> Markup {
+async fn graph(cx: &Context, alarm: &MetricAlarm) -> Markup {
     let window = Window {
         start_s: cx.clock_s
             - (period_s(alarm) * PERIODS_SHOWN.max(alarm.evaluation_periods)).min(86_400) as f64,
         end_s: cx.clock_s,
         period_s: period_s(alarm) as f64,
     };
-    let metric = json!({"Namespace": alarm.namespace, "MetricName": alarm.metric_name, "Dimensions": stored["Dimensions"]});
+    let metric = cloudwatch::Metric {
+        namespace: alarm.namespace.clone(),
+        metric_name: alarm.metric_name.clone(),
+        dimensions: alarm.dimensions.clone(),
+    };
     let stat = format!("{}{}", alarm.statistic, alarm.extended_statistic);
-    let own = json!([{"Id": "m", "MetricStat": {"Metric": metric, "Period": alarm.period, "Stat": stat, "Unit": stored["Unit"]}}]);
+    let own = vec![MetricDataQuery {
+        id: "m".into(),
+        metric_stat: cloudwatch::MetricStat {
+            metric: metric.clone(),
+            period: alarm.period,
+            stat: stat.clone(),
+            unit: alarm.unit.clone(),
+        },
+        ..Default::default()
+    }];
     let (queries, id, name) = match returned(alarm) {
-        Some(query) => (&stored["Metrics"], query.id.as_str(), name_of(query)),
+        Some(query) => (&alarm.metrics, query.id.as_str(), name_of(query)),
         None => (&own, "m", alarm.metric_name.as_str()),
     };
-    let data = cx.send_if_allowed(call("cloudwatch", "GetMetricData", json!({"MetricDataQueries": queries, "StartTime": window.start_s, "EndTime": window.end_s}))).await;
+    let data = cx
+        .send_if_allowed(cloudwatch::GetMetricData {
+            metric_data_queries: queries.clone(),
+            start_time: Some(window.start_s),
+            end_time: Some(window.end_s),
+        })
+        .await;
     section("Graph", data, |data| {
         let chart = with_threshold(name, "", window, &points(&data, id), Some(alarm.threshold));
         card(
@@ -135,26 +147,21 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
     let name = cx.param("name");
     let alarm = cx
         .read_one(
-            call(
-                "cloudwatch",
-                "DescribeAlarms",
-                json!({"AlarmNames": [name]}),
-            ),
+            cloudwatch::DescribeAlarms {
+                alarm_names: vec![name.to_owned()],
+                ..Default::default()
+            },
             |it: DescribeAlarmsOutput| it.metric_alarms,
             "such alarm",
         )
         .await?;
     let history = cx
-        .read_all(
-            call(
-                "cloudwatch",
-                "DescribeAlarmHistory",
-                json!({"AlarmName": name}),
-            ),
-            |it: DescribeAlarmHistoryOutput| it.alarm_history_items,
-        )
+        .read_all(cloudwatch::DescribeAlarmHistory {
+            alarm_name: name.to_owned(),
+            ..Default::default()
+        })
         .await;
-    let graph = graph(cx, &alarm, &alarm.json).await;
+    let graph = graph(cx, &alarm).await;
     let now = match &*alarm.state_value {
         "ALARM" => "It is firing.",
         "OK" => "It is not firing.",

@@ -1,28 +1,19 @@
 //! Load balancers, with their rules and the health of their targets.
 
+use futures::TryFutureExt;
 use futures::future::try_join_all;
 use maud::{Markup, html};
+use quorate_operations::elbv2;
 use quorate_presentation::balancer::{action, conditions};
-use quorate_responses::elbv2;
-use serde_json::{Value, json};
 
-use crate::api::{ApiCall, Result, call};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{badge, card, empty_state, facts, moment, section};
 
-pub(super) fn elb(operation: &'static str, input: Value) -> ApiCall {
-    call("elasticloadbalancing", operation, input)
-}
-
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let rows = cx
-        .read_all(
-            elb("DescribeLoadBalancers", json!({})),
-            |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
-        )
-        .await?;
+    let rows = cx.read_all(elbv2::DescribeLoadBalancers::default()).await?;
     let columns = Columns::of(&rows)
         .with("Name", Kind::Text, |it| &it.load_balancer_name)
         .with("State", Kind::Status, |it| &it.state.code)
@@ -47,18 +38,21 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
     let one = cx
         .read_one(
-            elb("DescribeLoadBalancers", json!({"Names": [name]})),
+            elbv2::DescribeLoadBalancers {
+                names: vec![name.to_owned()],
+                ..Default::default()
+            },
             |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
             "such load balancer",
         )
         .await?;
-    let of_balancer = json!({"LoadBalancerArn": one.load_balancer_arn});
+
     let targets = async {
         let groups = cx
-            .read_all(
-                elb("DescribeTargetGroups", of_balancer.clone()),
-                |page: elbv2::DescribeTargetGroupsOutput| page.target_groups,
-            )
+            .read_all(elbv2::DescribeTargetGroups {
+                load_balancer_arn: one.load_balancer_arn.clone(),
+                ..Default::default()
+            })
             .await?;
         let arns: Vec<String> = groups
             .iter()
@@ -66,7 +60,7 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
             .collect();
         targets(cx, &arns, html! { "No target is registered." }).await
     };
-    let (rules, targets) = futures::join!(rules(cx, of_balancer.clone()), targets);
+    let (rules, targets) = futures::join!(rules(cx, &one.load_balancer_arn), targets);
     let details = facts(&[
         ("DNS name", &one.dns_name),
         ("Type", &format!("{}, {}", one.r#type, one.scheme)),
@@ -81,20 +75,21 @@ pub(crate) async fn detail(cx: &Context, name: &str) -> Result<Page> {
     Ok(Page::new("balancers", name, body).badge(badge(&one.state.code)))
 }
 
-async fn rules(cx: &Context, of_balancer: Value) -> Result<Markup> {
+async fn rules(cx: &Context, balancer: &str) -> Result<Markup> {
     let mut rows = Vec::new();
-    let listeners = |page: elbv2::DescribeListenersOutput| page.listeners;
+
     for listener in cx
-        .read_all(elb("DescribeListeners", of_balancer), listeners)
+        .read_all(elbv2::DescribeListeners {
+            load_balancer_arn: balancer.to_owned(),
+            ..Default::default()
+        })
         .await?
     {
-        let call = elb(
-            "DescribeRules",
-            json!({"ListenerArn": listener.listener_arn}),
-        );
-        let rules = cx
-            .read_all(call, |page: elbv2::DescribeRulesOutput| page.rules)
-            .await?;
+        let call = elbv2::DescribeRules {
+            listener_arn: listener.listener_arn.clone(),
+            ..Default::default()
+        };
+        let rules = cx.read_all(call).await?;
         rows.extend(
             rules
                 .into_iter()
@@ -114,10 +109,10 @@ async fn rules(cx: &Context, of_balancer: Value) -> Result<Markup> {
 /// The targets of the groups with these ARNs, the unhealthy first.
 pub(super) async fn targets(cx: &Context, groups: &[String], empty: Markup) -> Result<Markup> {
     let each = groups.iter().map(|arn| {
-        cx.read_all(
-            elb("DescribeTargetHealth", json!({"TargetGroupArn": arn})),
-            |page: elbv2::DescribeTargetHealthOutput| page.target_health_descriptions,
-        )
+        cx.read_if_allowed(elbv2::DescribeTargetHealth {
+            target_group_arn: arn.clone(),
+        })
+        .map_ok(|page: elbv2::DescribeTargetHealthOutput| page.target_health_descriptions)
     });
     let mut rows = Vec::new();
     for (arn, targets) in groups.iter().zip(try_join_all(each).await?) {

@@ -1,12 +1,12 @@
 //! Experiments of the Fault Injection Service, and the reports of `quorate chaos test`.
 
 use maud::{Markup, html};
-use quorate_responses::admin::{
+use quorate_operations::admin;
+use quorate_operations::admin::{
     ChaosFault, ChaosReport, ChaosReportList, ChaosRequests, ExperimentList,
 };
-use serde_json::json;
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::{joined, visible};
 use crate::ui::layout::Page;
@@ -20,7 +20,10 @@ const BARS_HEIGHT: f64 = 90.0;
 const PLOT_HEIGHT: f64 = 114.0;
 
 async fn experiments(cx: &Context) -> Result<ExperimentList> {
-    let call = quorate("DescribeExperiments", json!({"cluster": cx.cluster}));
+    let call = admin::DescribeExperiments {
+        cluster: Some(cx.cluster.clone()),
+        ..Default::default()
+    };
     cx.or_empty(cx.read_if_allowed(call).await)
 }
 
@@ -38,7 +41,10 @@ pub(super) async fn running_on(cx: &Context, service: &str) -> Markup {
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let call = quorate("DescribeChaosReports", json!({"cluster": cx.cluster}));
+    let call = admin::DescribeChaosReports {
+        cluster: Some(cx.cluster.clone()),
+        ..Default::default()
+    };
     let reports: Result<ChaosReportList> = cx.or_empty(cx.read_if_allowed(call).await);
     let reports = section("Tests", reports, |list| {
         let columns = Columns::of(&list.reports)
@@ -85,10 +91,10 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 }
 
 pub(crate) async fn report(cx: &Context, id: &str) -> Result<Page> {
-    let call = quorate(
-        "DescribeChaosReports",
-        json!({"cluster": cx.cluster, "id": id}),
-    );
+    let call = admin::DescribeChaosReports {
+        cluster: Some(cx.cluster.clone()),
+        id: Some(id.to_owned()),
+    };
     let report = cx
         .read_one(
             call,

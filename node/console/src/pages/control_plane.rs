@@ -1,12 +1,12 @@
 //! The control plane: nodes, backups, certificates and join tokens. The nodes are shown also without a quorum.
 
+use futures::TryFutureExt;
 use maud::{Markup, html};
-use quorate_responses::{acm, admin};
-use serde_json::json;
+use quorate_operations::{acm, admin};
 
 use super::health;
 use crate::actions::join;
-use crate::api::{Result, call, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::mebibytes;
 use crate::ui::layout::Page;
@@ -14,23 +14,20 @@ use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, badge, card, empty_state, facts, notice, primary_button, section};
 
 pub(super) async fn nodes(cx: &Context) -> Result<admin::NodeList> {
-    cx.send_if_allowed(quorate("ListNodes", json!({"withoutDigest": true})))
-        .await
+    cx.send_if_allowed(admin::ListNodes {
+        without_digest: true,
+    })
+    .await
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (nodes, upgrade, security, certificates, tokens) = futures::join!(
         nodes(cx),
-        cx.send_if_allowed::<admin::UpgradePlan>(quorate("DescribeUpgrade", json!({}))),
-        cx.read_if_allowed(quorate("DescribeSecurity", json!({}))),
-        cx.read_all(
-            call("acm", "ListCertificates", json!({})),
-            |page: acm::ListCertificatesResponse| page.certificate_summary_list
-        ),
-        cx.read_all(
-            quorate("ListJoinTokens", json!({})),
-            |page: admin::JoinTokenList| page.tokens
-        ),
+        cx.send_if_allowed(admin::DescribeUpgrade),
+        cx.read_if_allowed(admin::DescribeSecurity),
+        cx.read_all(acm::ListCertificates::default()),
+        cx.read_if_allowed(admin::ListJoinTokens)
+            .map_ok(|page: admin::JoinTokenList| page.tokens),
     );
     let (nodes, upgrade) = (nodes?, upgrade.ok());
     let (health, all) = (health::control_plane(&nodes), &nodes.nodes);

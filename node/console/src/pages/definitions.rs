@@ -2,13 +2,14 @@
 
 use futures::future::join_all;
 use maud::{Markup, html};
+use quorate_operations::DescribedDefinition;
+use quorate_operations::{WithJson, ecs};
 use quorate_presentation::definition::registrable;
 use quorate_presentation::short;
-use quorate_responses::{WithJson, ecs};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::actions::{editor, launch};
-use crate::api::{ApiError, Result, ecs};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List, cut_short};
@@ -21,28 +22,28 @@ pub(crate) async fn describe(
     cx: &Context,
     name: &str,
 ) -> Result<WithJson<ecs::DescribeTaskDefinitionResponse>> {
-    cx.read(ecs(
-        "DescribeTaskDefinition",
-        json!({"taskDefinition": name, "include": ["TAGS"]}),
-    ))
-    .await
-}
-
-/// The `RegisterTaskDefinition` input that recreates a described definition.
-pub(crate) fn source(described: &Value) -> Value {
-    registrable(described.as_object().cloned().unwrap_or_default()).into()
-}
-
-pub(crate) async fn family_names(cx: &Context) -> Result<Vec<String>> {
-    let call = ecs("ListTaskDefinitionFamilies", json!({"status": "ACTIVE"}));
-    cx.read_all(call, |page: ecs::ListTaskDefinitionFamiliesResponse| {
-        page.families
+    cx.read_json(ecs::DescribeTaskDefinition {
+        task_definition: name.to_owned(),
+        include: vec!["TAGS".into()],
     })
     .await
 }
 
+/// The `RegisterTaskDefinition` input that recreates a described definition.
+pub(crate) fn source(described: &Value) -> serde_json::Map<String, Value> {
+    registrable(described.as_object().cloned().unwrap_or_default())
+}
+
+pub(crate) async fn family_names(cx: &Context) -> Result<Vec<String>> {
+    let call = ecs::ListTaskDefinitionFamilies {
+        status: "ACTIVE".into(),
+        ..Default::default()
+    };
+    cx.read_all(call).await
+}
+
 /// A family or a revision, with its definition once that is read.
-type Row<'a> = (&'a str, ecs::TaskDefinition);
+type Row<'a> = (&'a str, DescribedDefinition);
 
 /// Renders the definitions in `names` with `table`. The API describes one definition per call, so only the rows on the current
 /// page are read.
@@ -54,7 +55,7 @@ async fn show<'a>(
 ) -> Markup {
     let unread: Vec<Row<'_>> = names
         .iter()
-        .map(|name| (name.as_str(), ecs::TaskDefinition::default()))
+        .map(|name| (name.as_str(), DescribedDefinition::default()))
         .collect();
     let (page, total) = table(&unread).select();
     let described = join_all(page.iter().map(|row| describe(cx, &names[*row]))).await;
@@ -67,7 +68,7 @@ async fn show<'a>(
     table(&rows.collect::<Vec<_>>()).show_page(total, empty)
 }
 
-fn images(definition: &ecs::TaskDefinition) -> String {
+fn images(definition: &DescribedDefinition) -> String {
     let images = definition
         .container_definitions
         .iter()
@@ -107,13 +108,11 @@ pub(crate) async fn families(cx: &Context) -> Result<Page> {
 
 pub(crate) async fn revisions(cx: &Context, family: &str) -> Result<Page> {
     let arns = cx
-        .read_all(
-            ecs(
-                "ListTaskDefinitions",
-                json!({"familyPrefix": family, "sort": "DESC"}),
-            ),
-            |page: ecs::ListTaskDefinitionsResponse| page.task_definition_arns,
-        )
+        .read_all(ecs::ListTaskDefinitions {
+            family_prefix: family.to_owned(),
+            sort: "DESC".into(),
+            ..Default::default()
+        })
         .await?;
     let ids = arns.iter().map(|arn| short(arn).to_owned());
     let ids: Vec<String> = ids
@@ -156,7 +155,7 @@ pub(crate) async fn detail(cx: &Context, family: &str, revision: &str) -> Result
         (button(previous > 0, cx.url(&["diff"]).with("from", format!("{family}:{previous}")).with("to", &id), "Compare"))
         (button(is_active && cx.may(&launch::task_of(cx, &id)).await, cx.url(&["run-task"]).with("definition", &id), "Run task"))
         (button(is_active && cx.may(&launch::service_of(cx, &id)).await, cx.url(&["create-service"]).with("definition", &id), "Create service"))
-        (primary_button(cx.may(&editor::register(source(&described.json))).await, cx.url(&["edit-definition"]).with("from", &id), "New revision"))
+        (primary_button(cx.may(editor::register(source(&described.json))).await, cx.url(&["edit-definition"]).with("from", &id), "New revision"))
     };
     let details = facts(&[
         (
@@ -166,7 +165,7 @@ pub(crate) async fn detail(cx: &Context, family: &str, revision: &str) -> Result
         ("Registered", &moment(cx, one.registered_at)),
         ("By", &one.registered_by),
     ]);
-    let body = html! { (card("Details", "", details)) (card("JSON", "", preformatted("JSON", &format!("{:#}", source(&described.json))))) };
+    let body = html! { (card("Details", "", details)) (card("JSON", "", preformatted("JSON", &format!("{:#}", Value::Object(source(&described.json)))))) };
     Ok(Page::new("definitions", &id, body)
         .badge(badge(&one.status))
         .actions(actions))
@@ -179,8 +178,8 @@ pub(crate) async fn diff(cx: &Context) -> Result<Page> {
             html! { p.empty { "Name two revisions, as FAMILY:REVISION." } }
         }
         Ok((old, new)) => crate::ui::diff::diff(
-            &format!("{:#}\n", source(&old.json)),
-            &format!("{:#}\n", source(&new.json)),
+            &format!("{:#}\n", Value::Object(source(&old.json))),
+            &format!("{:#}\n", Value::Object(source(&new.json))),
         ),
         Err(error) => html! { p.empty { (error.message) } },
     };

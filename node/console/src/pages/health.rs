@@ -1,12 +1,10 @@
 //! The health of a service, an instance or the control plane. The API reports the health of services and instances. The control
 //! plane's health is computed here.
 
+use quorate_operations::{admin, ecs};
 use quorate_presentation::short;
-use quorate_responses::{admin, ecs};
-use serde_json::json;
 
-use crate::api::quorate;
-use crate::context::{Context, Response};
+use crate::context::Context;
 
 #[derive(Debug)]
 pub(crate) struct Health {
@@ -33,8 +31,13 @@ pub(crate) async fn service(cx: &Context, service: &ecs::Service) -> Health {
     if service.status == "INACTIVE" {
         return Health::new("Deleted", "");
     }
-    let mut found: admin::ServiceSummaryList =
-        summary(cx, "ListServiceSummaries", &service.service_name).await;
+    let mut found: admin::ServiceSummaryList = cx
+        .read(admin::ListServiceSummaries(summary_of(
+            cx,
+            &service.service_name,
+        )))
+        .await
+        .unwrap_or_default();
     let health = found.services.pop().unwrap_or_default().health;
     Health::new(&health.status, health.detail)
 }
@@ -43,20 +46,23 @@ pub(crate) async fn instance(cx: &Context, instance: &ecs::ContainerInstance) ->
     if instance.status == "INACTIVE" {
         return Health::new("Deregistered", "");
     }
-    let mut found: admin::InstanceSummaryList = summary(
-        cx,
-        "ListInstanceSummaries",
-        short(&instance.container_instance_arn),
-    )
-    .await;
+    let mut found: admin::InstanceSummaryList = cx
+        .read(admin::ListInstanceSummaries(summary_of(
+            cx,
+            short(&instance.container_instance_arn),
+        )))
+        .await
+        .unwrap_or_default();
     let health = found.instances.pop().unwrap_or_default().health;
     Health::new(&health.status, health.detail)
 }
 
-/// Reads a resource's summary. It is empty for a user who may describe the resource but not list it.
-async fn summary<R: Response>(cx: &Context, operation: &'static str, name: &str) -> R {
-    let call = quorate(operation, json!({"cluster": cx.cluster, "name": name}));
-    cx.read(call).await.unwrap_or_default()
+/// The request for one resource's summary. Its response is taken as empty for a user who may describe the resource but not list it.
+fn summary_of(cx: &Context, name: &str) -> admin::SummaryRequest {
+    admin::SummaryRequest {
+        cluster: Some(cx.cluster.clone()),
+        name: Some(name.to_owned()),
+    }
 }
 
 pub(crate) fn control_plane(response: &admin::NodeList) -> Health {
@@ -108,12 +114,13 @@ pub(crate) fn node_issue(node: &admin::Node) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn learners_do_not_count_for_quorum() {
         let node = |votes, reachable, role| json!({"nodeId": 1, "votes": votes, "reachable": reachable, "role": role});
         let status = |nodes: &[serde_json::Value]| {
-            control_plane(&quorate_responses::read(json!({"nodes": nodes})).unwrap()).status
+            control_plane(&quorate_operations::read(json!({"nodes": nodes})).unwrap()).status
         };
         let (leader, up, down) = (
             node(true, true, "LEADER"),

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::html;
+use quorate_operations::admin;
 use quorate_presentation::short;
-use quorate_responses::admin;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::{amount, visible};
 use crate::ui::layout::Page;
@@ -22,7 +22,7 @@ const SPANS: [(&str, &str, f64); 3] = [
 const MEMBERS_SHOWN: usize = 6;
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let kept: admin::History = cx.send(quorate("DescribeHistory", json!({}))).await?;
+    let kept: admin::History = cx.send(admin::DescribeHistory::default()).await?;
     let span_s = SPANS
         .iter()
         .find(|span| span.0 == cx.param("span"))
@@ -35,12 +35,13 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         }
         None => format!("{span_s}s"),
     };
-    let mut call = quorate(
-        "DescribeChanges",
-        json!({"from": from, "withoutTasks": cx.param("tasks").is_empty()}),
-    );
+    let mut call = admin::DescribeChanges {
+        from: from.clone(),
+        without_tasks: cx.param("tasks").is_empty(),
+        ..Default::default()
+    };
     if cx.check(&call).await.is_err() {
-        call.input["cluster"] = cx.cluster.as_str().into();
+        call.cluster = Some(cx.cluster.clone());
     }
     let changes: admin::Changes = cx.send(call).await?;
     let tools = html! {

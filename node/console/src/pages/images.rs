@@ -1,10 +1,9 @@
 //! The registry's repositories, their images, and what uses each.
 
+use quorate_operations::admin;
 use quorate_presentation::bytes;
-use quorate_responses::admin;
-use serde_json::json;
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
@@ -14,10 +13,7 @@ const EMPTY: &str = "Send an image from your Docker engine to the cluster:";
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let rows = cx
-        .read_all(
-            quorate("ListRepositorySummaries", json!({})),
-            |page: admin::RepositoryList| page.repositories,
-        )
+        .read_all(admin::ListRepositorySummaries::default())
         .await?;
     let columns = Columns::of(&rows)
         .with("Name", Kind::Text, |it| &it.name)
@@ -41,10 +37,10 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 pub(crate) async fn detail(cx: &Context) -> Result<Page> {
     let name = cx.param("name");
     let rows = cx
-        .read_all(
-            quorate("ListImageSummaries", json!({"repositoryName": name})),
-            |page: admin::ImageList| page.images,
-        )
+        .read_all(admin::ListImageSummaries {
+            repository_name: name.to_owned(),
+            ..Default::default()
+        })
         .await?;
     let columns = Columns::of(&rows)
         .with("Tags", Kind::Text, |it| it.tags.join(", "))

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
-use quorate_responses::{WithJson, admin, ecs};
-use serde_json::json;
+use quorate_operations::{WithJson, admin, ecs};
 
 use super::{health, task, tasks};
 use crate::actions::{self, join};
-use crate::api::{Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::{amount, counted, mebibytes, percent, visible};
 use crate::ui::layout::Page;
@@ -25,8 +24,11 @@ const MAP_BYTES_MAX: usize = 200_000;
 const ZONES_MAX: usize = 64;
 
 pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<admin::InstanceSummary>> {
-    let call = quorate("ListInstanceSummaries", json!({"cluster": cluster}));
-    Ok(cx.read::<admin::InstanceSummaryList>(call).await?.instances)
+    let call = admin::ListInstanceSummaries(admin::SummaryRequest {
+        cluster: Some(cluster.to_owned()),
+        ..Default::default()
+    });
+    Ok(cx.read(call).await?.instances)
 }
 
 /// The tasks and resources of some instances.
@@ -164,9 +166,13 @@ fn square(cx: &Context, one: &admin::InstanceSummary) -> Markup {
 }
 
 pub(crate) async fn describe(cx: &Context, id: &str) -> Result<WithJson<ecs::ContainerInstance>> {
-    let input = json!({"cluster": cx.cluster, "containerInstances": [id], "include": ["TAGS", "CONTAINER_INSTANCE_HEALTH"]});
+    let input = ecs::DescribeContainerInstances {
+        cluster: cx.cluster.clone(),
+        container_instances: vec![id.to_owned()],
+        include: vec!["TAGS".into(), "CONTAINER_INSTANCE_HEALTH".into()],
+    };
     cx.read_one(
-        ecs("DescribeContainerInstances", input),
+        input,
         |found: ecs::DescribeContainerInstancesResponse| found.container_instances,
         &format!("instance {id}"),
     )
@@ -178,7 +184,10 @@ pub(crate) async fn detail(cx: &Context, id: &str) -> Result<Page> {
         describe(cx, id),
         tasks::table(
             cx,
-            json!({"containerInstance": id}),
+            admin::SearchTasks {
+                container_instance: Some(id.to_owned()),
+                ..Default::default()
+            },
             empty_state("The instance has no matching tasks.", "")
         )
     )?;

@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 use maud::{Markup, html};
+use quorate_operations::admin;
 use quorate_presentation::short_task;
-use quorate_responses::admin;
-use serde_json::{Value, json};
+use quorate_resources::span::Span;
 
-use crate::api::{ApiError, Result, quorate};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::ui::ansi;
 use crate::ui::format::counted;
@@ -96,31 +96,40 @@ fn moment(cx: &Context, parameter: &str) -> Result<Option<i64>> {
             .and_then(|it| jiff::tz::Offset::UTC.to_timestamp(it))
     };
     let ago = || {
-        Timestamp::from_second(cx.clock_s as i64)?
-            .to_zoned_datetime(jiff::tz::TimeZone::UTC)
-            .checked_sub(text.parse::<jiff::Span>()?.abs())
-            .map(|it| it.timestamp())
+        let now = Timestamp::from_second(cx.clock_s as i64).ok()?;
+        now.checked_sub(Span::parse_age(text)?.duration()).ok()
     };
     let time = (!text.is_empty())
         .then(|| {
             text.parse::<Timestamp>()
                 .or_else(|_| in_utc())
-                .or_else(|_| ago())
+                .or_else(|error| ago().ok_or(error))
         })
         .transpose();
     Ok(time.map_err(|_| ApiError::invalid("The time is not valid. Enter an age such as 15m or 2d, or a date and time in UTC such as 2026-01-31 18:00."))?.map(Timestamp::as_millisecond))
 }
 
-fn request(cx: &Context, member: &str, name: &str) -> Result<Value> {
+fn request(cx: &Context, member: &str, name: &str) -> Result<admin::ReadTaskLogs> {
     let end = moment(cx, "before")?.or(moment(cx, "to")?);
     let usual = if member == "service" {
         end.unwrap_or((cx.clock_s * 1000.0) as i64) - SERVICE_SPAN_MS
     } else {
         0
     };
-    let mut input = json!({"cluster": cx.cluster, "task": cx.param("of").trim(), "grep": cx.param("q"), "acceptsPartial": true, "endTime": end});
-    (input[member], input["startTime"]) =
-        (name.into(), moment(cx, "from")?.unwrap_or(usual).into());
+    let mut input = admin::ReadTaskLogs {
+        start_time: moment(cx, "from")?.unwrap_or(usual),
+        cluster: Some(cx.cluster.clone()),
+        task: cx.param("of").trim().to_owned(),
+        grep: cx.param("q").to_owned(),
+        accepts_partial: true,
+        end_time: end,
+        ..Default::default()
+    };
+    name.clone_into(if member == "service" {
+        &mut input.service
+    } else {
+        &mut input.task
+    });
     Ok(input)
 }
 
@@ -130,7 +139,7 @@ pub(crate) async fn download(cx: &Context) -> Result<String> {
         String::new(),
     );
     for _ in 0..DOWNLOAD_PAGES_MAX {
-        let page: admin::LogPage = cx.send(quorate("ReadTaskLogs", input.clone())).await?;
+        let page: admin::LogPage = cx.send(input.clone()).await?;
         text.extend(page.warnings.iter().map(|it| format!("{it}\n")));
         text.extend(page.events.iter().map(|it| {
             format!(
@@ -147,7 +156,7 @@ pub(crate) async fn download(cx: &Context) -> Result<String> {
         if text.len() > DOWNLOAD_BYTES_MAX {
             break;
         }
-        input["nextToken"] = page.next_token.into();
+        input.next_token = Some(page.next_token);
     }
     Ok(text + "The download has reached its size limit. Use quorate logs to see all lines.\n")
 }
@@ -158,13 +167,11 @@ fn time_of(ms: i64) -> Timestamp {
 
 async fn read(cx: &Context, member: &str, name: &str, token: &str) -> Result<Markup> {
     let mut input = request(cx, member, name)?;
-    (input["tail"], input["nextToken"]) = (
-        TAIL_LINES.into(),
-        Some(token).filter(|it| !it.is_empty()).into(),
-    );
+    input.tail = Some(TAIL_LINES as u32);
+    input.next_token = (!token.is_empty()).then(|| token.to_owned());
     Ok(lines(
         cx,
-        &cx.send_if_allowed(quorate("ReadTaskLogs", input)).await?,
+        &cx.send_if_allowed(input).await?,
         member == "service",
     ))
 }
@@ -210,6 +217,7 @@ fn line(cx: &Context, event: &admin::LogEvent, names_task: bool) -> Markup {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use serde_json::json;
 
     #[test]
     fn a_flood_is_cut_to_its_newest_lines() {
@@ -230,7 +238,7 @@ mod tests {
         });
         let shown = lines(
             &cx,
-            &quorate_responses::read(json!({"events": events})).unwrap(),
+            &quorate_operations::read(json!({"events": events})).unwrap(),
             true,
         )
         .0;

@@ -2,13 +2,12 @@
 
 use futures::join;
 use maud::{Markup, html};
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::health::{self, Health};
 use super::instances::Totals;
 use super::{control_plane, instances, services};
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::{CLUSTERS_MAX, Context};
 use crate::ui::format::{amount, counted, mebibytes, percent, words};
 use crate::ui::layout::Page;
@@ -16,7 +15,7 @@ use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, empty_state, figures, gauge, notice};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let attention = cx.read::<admin::Attention>(quorate("DescribeAttention", json!({})));
+    let attention = cx.read(admin::DescribeAttention);
     let (nodes, items) = join!(control_plane::nodes(cx), attention);
     let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     let queues = items

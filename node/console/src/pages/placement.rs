@@ -1,20 +1,18 @@
 //! Why a task is on its instance, or where a service's next task would go.
 
 use maud::{Markup, html};
+use quorate_operations::admin;
 use quorate_presentation::placement::strategy_scores;
-use quorate_responses::admin;
-use serde_json::{Value, json};
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::counted;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{card, empty_state, facts, resource};
 
-async fn explain(cx: &Context, mut subject: Value) -> Result<admin::Placement> {
-    subject["cluster"] = cx.cluster.as_str().into();
-    cx.read_if_allowed(quorate("DescribePlacement", subject))
-        .await
+async fn explain(cx: &Context, mut subject: admin::DescribePlacement) -> Result<admin::Placement> {
+    subject.cluster = Some(cx.cluster.clone());
+    cx.read_if_allowed(subject).await
 }
 
 /// A card that the page's script fills with [`summary`]. The explanation replays history, and the page should not wait for that.
@@ -36,7 +34,17 @@ pub(super) fn placeholder(cx: &Context, id: &str, is_placed: bool) -> Markup {
 }
 
 pub(crate) async fn summary(cx: &Context, id: &str) -> Result<Markup> {
-    Ok(decision(cx, &explain(cx, json!({"task": id})).await?))
+    Ok(decision(
+        cx,
+        &explain(
+            cx,
+            admin::DescribePlacement {
+                task: Some(id.to_owned()),
+                ..Default::default()
+            },
+        )
+        .await?,
+    ))
 }
 
 fn decision(cx: &Context, explained: &admin::Placement) -> Markup {
@@ -66,8 +74,8 @@ fn decision(cx: &Context, explained: &admin::Placement) -> Markup {
 }
 
 /// Compares all instances as candidates for `subject`, which names a task or a service.
-pub(super) async fn table(cx: &Context, subject: Value) -> Result<Markup> {
-    let title = if subject.get("task").is_none() {
+pub(super) async fn table(cx: &Context, subject: admin::DescribePlacement) -> Result<Markup> {
+    let title = if subject.task.is_none() {
         "Where the next task would go"
     } else {
         "Decision"

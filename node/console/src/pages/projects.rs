@@ -1,14 +1,14 @@
 //! The projects that `quorate up` deploys: the list of a cluster's projects, and the page of one project.
 
 use maud::{Markup, html};
-use quorate_presentation::{short, short_task};
-use quorate_responses::project::{
+use quorate_operations::project;
+use quorate_operations::project::{
     Action, Health, Project, ProjectList, ServiceState, Stage, Status, Version,
 };
-use serde_json::json;
+use quorate_presentation::{short, short_task};
 
 use crate::actions;
-use crate::api::{ApiError, Result, quorate};
+use crate::api::{ApiError, Result};
 use crate::context::Context;
 use crate::ui::format::{joined, visible};
 use crate::ui::layout::Page;
@@ -16,10 +16,11 @@ use crate::ui::list::{CHARACTERS_MAX, Columns, Kind, List};
 use crate::ui::widgets::{Tone, badge, card, empty_state, facts, message, moment, notice, shell};
 
 pub(crate) async fn describe(cx: &Context, name: &str) -> Result<Project> {
-    let call = quorate(
-        "DescribeProjects",
-        json!({"cluster": cx.cluster, "name": name}),
-    );
+    let call = project::DescribeProjects(project::Query {
+        cluster: Some(cx.cluster.clone()),
+        name: Some(name.to_owned()),
+        ..Default::default()
+    });
     cx.read_one(
         call,
         |list: ProjectList| list.projects,
@@ -29,7 +30,10 @@ pub(crate) async fn describe(cx: &Context, name: &str) -> Result<Project> {
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let call = quorate("DescribeProjects", json!({"cluster": cx.cluster}));
+    let call = project::DescribeProjects(project::Query {
+        cluster: Some(cx.cluster.clone()),
+        ..Default::default()
+    });
     let list: ProjectList = cx.or_empty(cx.read(call).await)?;
     let columns = Columns::of(&list.projects)
         .with("Project", Kind::Text, |it| &it.name)
@@ -243,10 +247,11 @@ fn versions(cx: &Context, project: &Project) -> Markup {
 
 /// One version: its images, and how it differs from the version before it.
 pub(crate) async fn version(cx: &Context, name: &str, number: &str) -> Result<Page> {
-    let call = quorate(
-        "DescribeProjects",
-        json!({"cluster": cx.cluster, "name": name, "withDetails": true}),
-    );
+    let call = project::DescribeProjects(project::Query {
+        cluster: Some(cx.cluster.clone()),
+        name: Some(name.to_owned()),
+        with_details: true,
+    });
     let project = cx
         .read_one(
             call,

@@ -1,12 +1,11 @@
 //! Schedules and rules, with their runs.
 
 use maud::html;
+use quorate_operations::admin;
 use quorate_presentation::schedule::{describe_target, name, next, when};
-use quorate_responses::admin;
-use serde_json::json;
 
 use crate::actions;
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::duration;
 use crate::ui::layout::Page;
@@ -19,12 +18,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         cx.url(&["schedules", "create"]),
         "Create schedule",
     );
-    let rows = cx
-        .read_all(
-            quorate("DescribeSchedules", json!({})),
-            |page: admin::ScheduleList| page.schedules,
-        )
-        .await?;
+    let rows = cx.read_all(admin::DescribeSchedules::default()).await?;
     let columns = Columns::of(&rows)
         .with("Name", Kind::Text, name)
         .with("State", Kind::Status, |it| &it.state)
@@ -57,7 +51,10 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 
 pub(crate) async fn describe(cx: &Context) -> Result<admin::Schedule> {
     cx.read_one(
-        quorate("DescribeSchedules", json!({"source": cx.param("source")})),
+        admin::DescribeSchedules {
+            source: Some(cx.param("source").to_owned()),
+            ..Default::default()
+        },
         |page: admin::ScheduleList| page.schedules,
         "such schedule",
     )
@@ -73,7 +70,7 @@ pub(crate) async fn detail(cx: &Context) -> Result<Page> {
         ("pause", "Pause")
     };
     let may_switch = match actions::schedule::switch_call(cx, verb).await {
-        Ok(call) => one.state != "DELETED" && cx.may(&call).await,
+        Ok(call) => one.state != "DELETED" && cx.may(call).await,
         Err(_) => false,
     };
     let targets = one

@@ -1,10 +1,9 @@
 //! The names of secrets and parameters. The console never asks for a value.
 
 use maud::html;
-use quorate_responses::{WithJson, secrets, ssm};
-use serde_json::json;
+use quorate_operations::{WithJson, secrets, ssm};
 
-use crate::api::{Result, call};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
@@ -12,14 +11,14 @@ use crate::ui::widgets::{empty_state, section};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (secrets, parameters) = futures::join!(
-        cx.read_all(
-            call("secretsmanager", "ListSecrets", json!({"MaxResults": 100})),
-            |page: secrets::ListSecretsResponse| page.secret_list
-        ),
-        cx.read_all(
-            call("ssm", "DescribeParameters", json!({"MaxResults": 50})),
-            |page: ssm::DescribeParametersResult| page.parameters
-        ),
+        cx.read_all(secrets::ListSecrets {
+            max_results: Some(100),
+            ..Default::default()
+        }),
+        cx.read_all(ssm::DescribeParameters {
+            max_results: Some(50),
+            ..Default::default()
+        }),
     );
     let no_secrets = empty_state(
         "Containers get secrets as environment variables. Store one from standard input:",

@@ -1,18 +1,20 @@
 //! The list of a cluster's services.
 
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use crate::actions::launch;
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{button, empty_state, primary_button, shell};
 
 pub(super) async fn summaries(cx: &Context, cluster: &str) -> Result<Vec<admin::ServiceSummary>> {
-    let call = quorate("ListServiceSummaries", json!({"cluster": cluster}));
-    Ok(cx.read::<admin::ServiceSummaryList>(call).await?.services)
+    let call = admin::ListServiceSummaries(admin::SummaryRequest {
+        cluster: Some(cluster.to_owned()),
+        ..Default::default()
+    });
+    Ok(cx.read(call).await?.services)
 }
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {

@@ -1,13 +1,14 @@
 //! One task: why it stopped, its phases, containers, placement and logs.
 
 use maud::{Markup, html};
+use quorate_operations::{admin, ecs};
 use quorate_presentation::time;
-use quorate_responses::{admin, ecs};
-use serde_json::json;
+use quorate_resources::reason::StoppedReason;
+use quorate_resources::task_definition;
 
 use super::{logs, placement};
 use crate::actions;
-use crate::api::{Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::routes::no_such_page;
 use crate::ui::format::{duration, mebibytes, percent};
@@ -22,10 +23,11 @@ const TABS: &[(&str, &str)] = &[
 ];
 
 pub(crate) async fn describe(cx: &Context, id: &str) -> Result<ecs::Task> {
-    let call = ecs(
-        "DescribeTasks",
-        json!({"cluster": cx.cluster, "tasks": [id], "include": ["TAGS"]}),
-    );
+    let call = ecs::DescribeTasks {
+        cluster: cx.cluster.clone(),
+        tasks: vec![id.to_owned()],
+        include: vec!["TAGS".into()],
+    };
     let tasks = |found: ecs::DescribeTasksResponse| found.tasks;
     Ok(cx.read_one(call, tasks, &format!("task {id}")).await?.value)
 }
@@ -35,7 +37,16 @@ pub(crate) async fn page(cx: &Context, id: &str, tab: &str) -> Result<Page> {
     let body = match tab {
         "" => overview(cx, id, &task).await,
         "logs" => logs::viewer(cx, "task", id).await,
-        "placement" => placement::table(cx, json!({"task": id})).await?,
+        "placement" => {
+            placement::table(
+                cx,
+                admin::DescribePlacement {
+                    task: Some(id.to_owned()),
+                    ..Default::default()
+                },
+            )
+            .await?
+        }
         _ => return no_such_page().await,
     };
     let may_stop =
@@ -66,10 +77,11 @@ pub(crate) async fn elsewhere(cx: &Context) -> Option<crate::url::Url> {
     };
     for cluster in cx.clusters.iter().filter(|it| **it != cx.cluster) {
         let found: ecs::DescribeTasksResponse = cx
-            .read_if_allowed(ecs(
-                "DescribeTasks",
-                json!({"cluster": cluster, "tasks": [id]}),
-            ))
+            .read_if_allowed(ecs::DescribeTasks {
+                cluster: cluster.clone(),
+                tasks: vec![id.clone()],
+                ..Default::default()
+            })
             .await
             .unwrap_or_default();
         if !found.tasks.is_empty() {
@@ -81,10 +93,10 @@ pub(crate) async fn elsewhere(cx: &Context) -> Option<crate::url::Url> {
 
 async fn overview(cx: &Context, id: &str, task: &ecs::Task) -> Markup {
     let mut outputs: admin::TaskOutputList = cx
-        .read_if_allowed(quorate(
-            "DescribeTaskOutput",
-            json!({"cluster": cx.cluster, "tasks": [id]}),
-        ))
+        .read_if_allowed(admin::DescribeTaskOutput {
+            cluster: Some(cx.cluster.clone()),
+            tasks: vec![id.to_owned()],
+        })
         .await
         .unwrap_or_default();
     let output = outputs.tasks.pop().unwrap_or_default();
@@ -122,7 +134,7 @@ fn stop_reason(task: &ecs::Task, output: &admin::TaskOutput) -> Markup {
             Tone::Plain
         },
         html! {
-            @for one in task.containers.iter().filter(|it| it.reason.starts_with("OutOfMemory")) {
+            @for one in task.containers.iter().filter(|it| StoppedReason::OutOfMemory.is_in(&it.reason)) {
                 p { strong { (one.name) " ran out of memory, and was killed." } " Raise its memory in the task definition, or make it use less." }
             }
             strong { "Stop reason: " } (task.stopped_reason) " (" (task.stop_code) ")"
@@ -155,7 +167,7 @@ fn details(cx: &Context, task: &ecs::Task) -> Markup {
     ])
 }
 
-pub(super) fn tags(tags: &[ecs::Tag]) -> Markup {
+pub(super) fn tags(tags: &[task_definition::Tag]) -> Markup {
     html! { @for tag in tags { span.tag { (tag.key) "=" (tag.value) } " " } }
 }
 

@@ -1,12 +1,11 @@
 //! Lists of tasks: of a cluster, a service or an instance. The node filters and sorts them, and only one page is described.
 
 use maud::Markup;
+use quorate_operations::{admin, ecs};
 use quorate_presentation::short_task;
-use quorate_responses::{admin, ecs};
-use serde_json::{Value, json};
 
 use crate::actions::launch;
-use crate::api::{Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::layout::Page;
 use crate::ui::list::{Columns, Kind, List, PAGE_ROWS};
@@ -22,23 +21,30 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         "There are no matching tasks. Run a task from a task definition:",
         &shell(&cx.cluster, &["quorate", "task", "run", "web"], &[]),
     );
-    Ok(Page::new("tasks", "Tasks", table(cx, json!({}), empty).await?).actions(run))
+    Ok(Page::new(
+        "tasks",
+        "Tasks",
+        table(cx, admin::SearchTasks::default(), empty).await?,
+    )
+    .actions(run))
 }
 
 /// The described tasks that SearchTasks finds, and the number of all matches.
-pub(super) async fn search(cx: &Context, mut input: Value) -> Result<(Vec<ecs::Task>, usize)> {
-    input["cluster"] = cx.cluster.as_str().into();
-    let found: admin::TaskSearch = cx.or_empty(cx.read(quorate("SearchTasks", input)).await)?;
+pub(super) async fn search(
+    cx: &Context,
+    mut input: admin::SearchTasks,
+) -> Result<(Vec<ecs::Task>, usize)> {
+    input.cluster = Some(cx.cluster.clone());
+    let found: admin::TaskSearch = cx.or_empty(cx.read(input).await)?;
     let tasks = cx
         .describe(
             &found.task_arns,
             100,
             |found: ecs::DescribeTasksResponse| found.tasks,
-            |arns| {
-                ecs(
-                    "DescribeTasks",
-                    json!({"cluster": cx.cluster, "tasks": arns}),
-                )
+            |arns| ecs::DescribeTasks {
+                cluster: cx.cluster.clone(),
+                tasks: arns.to_vec(),
+                ..Default::default()
             },
         )
         .await?;
@@ -49,11 +55,15 @@ pub(super) async fn search(cx: &Context, mut input: Value) -> Result<(Vec<ecs::T
 }
 
 /// Renders a list of tasks. `scope` has the `SearchTasks` members that filter it.
-pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Result<Markup> {
+pub(super) async fn table(
+    cx: &Context,
+    scope: admin::SearchTasks,
+    empty: Markup,
+) -> Result<Markup> {
     let status = match cx.param("status") {
-        "stopped" => Some("STOPPED"),
+        "stopped" => Some(admin::DesiredStatus::Stopped),
         "all" => None,
-        _ => Some("RUNNING"),
+        _ => Some(admin::DesiredStatus::Running),
     };
     let statuses = choices(
         cx,
@@ -70,7 +80,7 @@ pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Resu
             .with("Instance", Kind::Arn, |it| &it.container_instance_arn)
             .with("Created", Kind::Time, |it| it.created_at)
             .link(|it| cx.link_to(&it.task_arn));
-        if status != Some("RUNNING") {
+        if status != Some(admin::DesiredStatus::Running) {
             columns = columns.with("Stop reason", Kind::Prose, |it| &it.stopped_reason);
         }
         List::new(cx, "Tasks", columns)
@@ -79,18 +89,15 @@ pub(super) async fn table(cx: &Context, mut scope: Value, empty: Markup) -> Resu
     };
     let table = list(&[]);
     let (sort, is_descending) = table.sort();
-    (
-        scope["desiredStatus"],
-        scope["filter"],
-        scope["sort"],
-        scope["descending"],
-    ) = (
-        status.into(),
-        table.filter().into(),
-        sort.into(),
-        is_descending.into(),
-    );
-    (scope["offset"], scope["limit"]) = (table.offset().into(), PAGE_ROWS.into());
-    let (tasks, total) = search(cx, scope).await?;
+    let request = admin::SearchTasks {
+        desired_status: status,
+        filter: table.filter().to_owned(),
+        sort: serde_json::from_value(sort.into()).unwrap_or_default(),
+        descending: is_descending,
+        offset: table.offset(),
+        limit: Some(PAGE_ROWS),
+        ..scope
+    };
+    let (tasks, total) = search(cx, request).await?;
     Ok(list(&tasks).tools(statuses).show_page(total, empty))
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 
 use maud::{Markup, html};
+use quorate_operations::admin;
 use quorate_presentation::bytes;
-use quorate_responses::admin;
-use serde_json::json;
 
 use crate::actions;
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::{duration, words};
 use crate::ui::layout::Page;
@@ -32,10 +31,10 @@ fn progress(job: &admin::VolumeJob) -> String {
 }
 
 pub(crate) async fn describe(cx: &Context, name: &str) -> Result<admin::BackedUpVolume> {
-    let call = quorate(
-        "DescribeVolumeBackups",
-        json!({"cluster": cx.cluster, "name": name}),
-    );
+    let call = admin::DescribeVolumeBackups {
+        cluster: Some(cx.cluster.clone()),
+        name: Some(name.to_owned()),
+    };
     cx.read_one(
         call,
         |list: admin::VolumeBackupList| list.volumes,
@@ -46,7 +45,10 @@ pub(crate) async fn describe(cx: &Context, name: &str) -> Result<admin::BackedUp
 
 /// The current and the old copies of the cluster's volumes. The lists are empty if the user may not list them.
 async fn copies(cx: &Context) -> (Vec<admin::VolumeCopy>, Vec<admin::VolumeCopy>) {
-    let call = quorate("ListVolumes", json!({"cluster": cx.cluster}));
+    let call = admin::ListVolumes(admin::VolumeRequest {
+        cluster: Some(cx.cluster.clone()),
+        ..Default::default()
+    });
     let list: admin::VolumeList = cx.read_if_allowed(call).await.unwrap_or_default();
     let all = list.copies.into_iter().flatten();
     all.partition(|it| it.status == "CURRENT")
@@ -63,10 +65,10 @@ pub(crate) fn flaw(backup: &admin::VolumeBackup) -> &'static str {
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let list: admin::VolumeBackupList = cx.or_empty(
-        cx.read(quorate(
-            "DescribeVolumeBackups",
-            json!({"cluster": cx.cluster}),
-        ))
+        cx.read(admin::DescribeVolumeBackups {
+            cluster: Some(cx.cluster.clone()),
+            ..Default::default()
+        })
         .await,
     )?;
     let (copies, _) = copies(cx).await;
@@ -181,10 +183,10 @@ fn links(cx: &Context, names: &[String]) -> Markup {
 
 /// The page of a running or finished job, such as a backup or a restore.
 pub(crate) async fn job(cx: &Context, id: &str) -> Result<Page> {
-    let call = quorate(
-        "DescribeVolumeJob",
-        json!({"cluster": cx.cluster, "id": id}),
-    );
+    let call = admin::DescribeVolumeJob(admin::VolumeJobId {
+        cluster: Some(cx.cluster.clone()),
+        id: id.to_owned(),
+    });
     let job: admin::VolumeJob = cx.read(call).await?;
     let span = |ms: Option<u64>| html! { @if let Some(ms) = ms { (duration(ms as f64 / 1000.0)) } };
     let details = facts(&[

@@ -7,7 +7,7 @@ use super::Applier;
 use crate::command::{Change, Rejection, Reply};
 use crate::documents::{DefinitionSpec, Document, Tag};
 use crate::ids::{ClusterName, DefinitionId, Family};
-use crate::state::{DefinitionStatus, Service, ServiceStatus, TaskDefinition};
+use crate::state::{DefinitionStatus, RegisteredDefinition, Service, ServiceStatus};
 use crate::table::{FAMILY, RowKey, RowValue, Transaction, TransactionError};
 
 /// The delay before retrying the purge of a deleted definition that was still in use.
@@ -50,7 +50,7 @@ impl Applier<'_> {
             revision: record.last_revision,
         };
         self.state.put_family(family, record);
-        self.state.put_definition(TaskDefinition {
+        self.state.put_definition(RegisteredDefinition {
             feature_cache: crate::documents::FeatureCache::default(),
             id: id.clone(),
             status: DefinitionStatus::Active,

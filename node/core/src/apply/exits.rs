@@ -10,7 +10,7 @@ use crate::migrate::Rule;
 use crate::restoration::Restoration;
 use crate::state::health::was_steady;
 use crate::state::{
-    DesiredStatus, FinalExit, Health, InstanceStatus, Service, StopCode, Task, TaskDefinition,
+    DesiredStatus, FinalExit, Health, InstanceStatus, RegisteredDefinition, Service, StopCode, Task,
 };
 
 impl Applier<'_> {
@@ -195,9 +195,9 @@ impl Applier<'_> {
     }
 
     /// The services that share data with a job such as a migration, and that still run the image which the job had before.
-    fn left_behind_by_job(&self, task: &Task, job: &TaskDefinition) -> Vec<Service> {
+    fn left_behind_by_job(&self, task: &Task, job: &RegisteredDefinition) -> Vec<Service> {
         let state = &*self.state;
-        let images = |of: &TaskDefinition| {
+        let images = |of: &RegisteredDefinition| {
             BTreeSet::from_iter(of.spec.containers.iter().map(|it| {
                 let label = |name| it.docker_labels.get(name).cloned();
                 (it.image.clone(), label(PIN_LABEL), label(IMAGE_ID_LABEL))

@@ -12,8 +12,8 @@ use crate::documents::Overrides;
 use crate::ids::{ClusterName, InstanceId, SessionId, TaskId};
 use crate::migrate::Rule;
 use crate::state::{
-    CopyStatus, Deployment, Instance, InstanceStatus, StickyVolume, StopCode, Task, TaskDefinition,
-    VolumeReport,
+    CopyStatus, Deployment, Instance, InstanceStatus, RegisteredDefinition, StickyVolume, StopCode,
+    Task, VolumeReport,
 };
 
 /// stoppedReason of a task whose volume was taken away by force.
@@ -21,7 +21,7 @@ const FORCED_REASON: &str =
     "Its sticky volume was released by force while its instance did not report.";
 
 impl Applier<'_> {
-    fn definition_of(&self, new: &NewTask) -> Option<&TaskDefinition> {
+    fn definition_of(&self, new: &NewTask) -> Option<&RegisteredDefinition> {
         let definition = self.state.definition(&new.definition)?;
         Some(definition.of_replica(new.replica.map_or(0, |it| it.index)))
     }
@@ -260,7 +260,8 @@ impl Applier<'_> {
     /// Resets the launch backoff of the services that use the volume, because their failures happened with the previous copy.
     pub(super) fn end_backoff(&mut self, change: &VolumeChange) {
         let (declared, _) = split_volume_name(&change.name);
-        let mounts = |it: &TaskDefinition| it.spec.sticky_volumes.iter().any(|it| it == declared);
+        let mounts =
+            |it: &RegisteredDefinition| it.spec.sticky_volumes.iter().any(|it| it == declared);
         let has_failed = |one: &Deployment| {
             one.failed_at.is_some() && self.state.definition(&one.definition).is_some_and(mounts)
         };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_resources::task_definition::{EnvironmentFile, EphemeralStorage, ResourceRequirement};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -20,6 +21,9 @@ pub struct Overrides {
     pub cpu: Option<String>,
     /// Task-level memory in MiB, as text.
     pub memory: Option<String>,
+    /// Replaces the definition's limit on what the task may write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ephemeral_storage: Option<EphemeralStorage>,
 }
 
 /// The overrides of one container (`ContainerOverride`).
@@ -39,18 +43,20 @@ pub struct ContainerOverride {
     /// Soft memory limit, MiB.
     pub memory_reservation: Option<u64>,
     /// Replaces the definition's environment files, unless this list is empty.
-    pub environment_files: Vec<Value>,
+    pub environment_files: Vec<EnvironmentFile>,
     /// Replaces the definition's GPUs, unless this list is empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub resource_requirements: Vec<Value>,
+    pub resource_requirements: Vec<ResourceRequirement>,
 }
 
 impl ContainerOverride {
     /// The number of GPUs that the override asks for.
     #[must_use]
     pub fn gpus(&self) -> Option<u64> {
-        let count = self.resource_requirements.first()?["value"]
-            .as_str()?
+        let count = self
+            .resource_requirements
+            .first()?
+            .value
             .trim()
             .parse()
             .ok();

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::ADDRESS_ATTRIBUTE;
 use crate::documents::{Document, NetworkMode, Protocol};
 use crate::state::{
-    Confirmation, DesiredStatus, Health, Instance, State, Task, TaskDefinition, TaskStatus,
+    Confirmation, DesiredStatus, Health, Instance, RegisteredDefinition, State, Task, TaskStatus,
 };
 use crate::table::Row;
 
@@ -211,7 +211,7 @@ pub(crate) fn host_port_address(state: &State, instance: &Instance) -> Option<Ip
     }
 }
 
-fn container_ports(definition: &TaskDefinition) -> Vec<EndpointPort> {
+fn container_ports(definition: &RegisteredDefinition) -> Vec<EndpointPort> {
     let all = definition.spec.containers.iter().flat_map(|container| {
         container.ports.iter().map(|port| EndpointPort {
             container: container.name.clone(),
@@ -225,7 +225,7 @@ fn container_ports(definition: &TaskDefinition) -> Vec<EndpointPort> {
 }
 
 /// The names come from the definition, because agents report bindings without them.
-fn host_ports(task: &Task, definition: &TaskDefinition) -> Vec<EndpointPort> {
+fn host_ports(task: &Task, definition: &RegisteredDefinition) -> Vec<EndpointPort> {
     let mut named = container_ports(definition);
     named.retain(|port| port.name.is_some());
     let mut ports = Vec::new();

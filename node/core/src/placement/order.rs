@@ -5,7 +5,7 @@ use crate::command::{NewContainer, NewTask, NewWaiting, Reservation, TaskDemand}
 use crate::documents::{Document, Launch, LaunchContainer, Tags};
 use crate::ids::{ClusterName, ProviderName};
 use crate::mint::IdGenerator;
-use crate::state::{HostPort, PortBinding, TaskDefinition};
+use crate::state::{HostPort, PortBinding, RegisteredDefinition};
 
 /// The parameters that the tasks of one launch share.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +13,7 @@ pub struct Order<'a> {
     /// The tasks' cluster.
     pub cluster: &'a ClusterName,
     /// The task definition.
-    pub definition: &'a TaskDefinition,
+    pub definition: &'a RegisteredDefinition,
     /// The task definition with the overrides applied.
     pub launch: &'a Launch,
     /// TaskOverride, verbatim.

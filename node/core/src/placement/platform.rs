@@ -10,7 +10,7 @@ use super::rules::ARCHITECTURE;
 use crate::State;
 use crate::ids::DeploymentId;
 use crate::image_use::split_image;
-use crate::state::{Instance, Revision, TaskDefinition};
+use crate::state::{Instance, RegisteredDefinition, Revision};
 use crate::table::RowKey;
 
 /// An instance with this attribute runs images of any architecture, for example through qemu-user.
@@ -27,7 +27,7 @@ impl ImagePlatforms {
     /// The images of `definition` whose architectures are known. `pinned` has the digests that a deployment runs, by container.
     pub(crate) fn of(
         state: &State,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
         pinned: &BTreeMap<String, String>,
     ) -> Vec<Self> {
         let containers = definition.spec.containers.iter();

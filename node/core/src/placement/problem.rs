@@ -10,8 +10,8 @@ use crate::migrate::Rule;
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{
-    COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, PathNeed, State,
-    TaskDefinition, VolumeBlock,
+    COPIES_CAPABILITY, DataHome, HostPort, Instance, InstanceStatus, PathNeed,
+    RegisteredDefinition, State, VolumeBlock,
 };
 
 /// A placement problem: `count` tasks of one kind, in one cluster.
@@ -118,7 +118,7 @@ impl Need {
     pub fn of(
         state: &State,
         cluster: &ClusterName,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
         overrides: &Overrides,
         network: &NetworkRequest,
     ) -> Self {

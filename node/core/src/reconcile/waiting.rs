@@ -175,7 +175,7 @@ fn place(view: &State, run: &[&WaitingTask], steps: u64, mint: &mut IdGenerator)
 /// The kind and the requirements of tasks with one demand.
 struct TaskTemplate<'a> {
     demand: &'a TaskDemand,
-    definition: &'a crate::state::TaskDefinition,
+    definition: &'a crate::state::RegisteredDefinition,
     launch: Launch,
     need: Need,
     rules: Rules,

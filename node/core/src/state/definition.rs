@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use quorate_resources::profile::Profile;
+use quorate_resources::task_definition::TaskDefinition;
 use serde::{Deserialize, Serialize};
 
 use super::{State, Task};
@@ -40,14 +41,14 @@ impl DefinitionStatus {
 
 /// One revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskDefinition {
+pub struct RegisteredDefinition {
     /// family:revision.
     pub id: DefinitionId,
     /// ACTIVE, INACTIVE or DELETE_IN_PROGRESS.
     pub status: DefinitionStatus,
     /// The request, verbatim, without its tags.
     pub document: Document,
-    /// The parsed form of `document`.
+    /// What placement and `apply` need of `document`, validated.
     pub spec: Arc<DefinitionSpec>,
     /// Its tags.
     pub tags: Tags,
@@ -68,12 +69,21 @@ pub struct TaskDefinition {
     pub feature_cache: FeatureCache,
 }
 
-impl TaskDefinition {
+impl RegisteredDefinition {
+    /// The document in its type. It is parsed on first use. Every release has checked the types before it stored a document. If one
+    /// is damaged all the same, the result has no containers, and [`Features`] refuses to run it.
+    #[must_use]
+    pub fn parsed(&self) -> &TaskDefinition {
+        self.feature_cache.get_or_parse(|| {
+            TaskDefinition::from_object(&self.document.object()).unwrap_or_default()
+        })
+    }
+
     /// The document's features beyond `spec`. Derived on first use.
     #[must_use]
     pub fn features(&self) -> &Features {
         self.feature_cache
-            .get_or_derive(|| Features::of(&self.document.object()))
+            .get_or_derive(|| Features::of(self.parsed()))
     }
 
     /// The members that are accepted and not applied on an instance. `has_attribute` looks up that instance's attributes.

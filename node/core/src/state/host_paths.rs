@@ -8,7 +8,7 @@ use quorate_resources::Resource;
 use quorate_resources::profile::PATHS_CAPABILITY;
 use serde::{Deserialize, Serialize};
 
-use super::{Instance, InstanceStatus, State, TaskDefinition};
+use super::{Instance, InstanceStatus, RegisteredDefinition, State};
 use crate::ids::{ClusterName, InstanceId};
 use crate::table::Row;
 
@@ -103,7 +103,7 @@ impl State {
     pub(crate) fn path_needs(
         &self,
         cluster: &ClusterName,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
     ) -> Vec<PathNeed> {
         let Some(profile) = definition
             .features()

@@ -9,7 +9,7 @@ use quorate_resources::profile::PIN_LABEL;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{Revision, State, Task, TaskDefinition};
+use super::{RegisteredDefinition, Revision, State, Task};
 use crate::documents::ContainerSpec;
 use crate::ids::ClusterName;
 use crate::table::{Row, RowKey};
@@ -87,7 +87,7 @@ impl State {
     pub fn image_digests(
         &self,
         cluster: &ClusterName,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
         revision: Option<&Revision>,
     ) -> BTreeMap<String, String> {
         let mut digests = revision

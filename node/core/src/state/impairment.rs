@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_resources::reason::StoppedReason;
 use serde::{Deserialize, Serialize};
 
 use super::{Instance, State, StopCode, Task};
@@ -133,7 +134,7 @@ impl State {
         self.tasks_of(service).filter(move |task| {
             let is_own_fault = match task.stop_code {
                 Some(StopCode::TaskFailedToStart | StopCode::EssentialContainerExited) => true,
-                _ => task.stopped_reason.starts_with("Task failed"),
+                _ => StoppedReason::is_unhealthy(&task.stopped_reason),
             };
             let member = task.service.as_ref();
             is_own_fault && member.is_some_and(|member| member.deployment == deployment)

@@ -4,7 +4,7 @@
 use quorate_resources::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::{Instance, InstanceStatus, Service, ServiceStatus, State, Task, TaskDefinition};
+use super::{Instance, InstanceStatus, RegisteredDefinition, Service, ServiceStatus, State, Task};
 use crate::documents::{Document, Scheduling};
 use crate::ids::{ClusterName, InstanceId, ServiceKey};
 use crate::table::{Row, RowKey, RowValue, Transaction};
@@ -27,14 +27,18 @@ fn service_row(key: &ServiceKey) -> String {
     format!("{}/service/{}", key.cluster, key.name)
 }
 
-fn family_row(cluster: &ClusterName, definition: &TaskDefinition) -> String {
+fn family_row(cluster: &ClusterName, definition: &RegisteredDefinition) -> String {
     format!("{cluster}/family/{}", definition.id.family)
 }
 
 impl State {
     /// Whether the service is the single writer of local data when it runs `definition`. A sticky volume ties it already.
     #[must_use]
-    pub fn writes_local_data_alone(&self, service: &Service, definition: &TaskDefinition) -> bool {
+    pub fn writes_local_data_alone(
+        &self,
+        service: &Service,
+        definition: &RegisteredDefinition,
+    ) -> bool {
         self.is_migrated()
             && service.spec.scheduling == Scheduling::Replica
             && service.spec.desired_count <= 1
@@ -47,7 +51,7 @@ impl State {
     pub fn data_home_of_service(
         &self,
         service: &Service,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
     ) -> Option<DataHome> {
         if !self.writes_local_data_alone(service, definition) {
             return None;
@@ -66,7 +70,7 @@ impl State {
     pub fn data_home_of_family(
         &self,
         cluster: &ClusterName,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
     ) -> Option<DataHome> {
         if definition.features().local_data.is_empty() || !definition.spec.sticky_volumes.is_empty()
         {
@@ -103,7 +107,7 @@ impl State {
     }
 
     /// Removing an instance gives up its data.
-    fn usable(&self, mut home: DataHome, definition: &TaskDefinition) -> Option<DataHome> {
+    fn usable(&self, mut home: DataHome, definition: &RegisteredDefinition) -> Option<DataHome> {
         home.places
             .retain(|place| definition.features().local_data.contains(place));
         let is_registered = self.instance(&home.instance)?.status != InstanceStatus::Inactive;

@@ -54,7 +54,7 @@ pub use check::{Invariant, Violation};
 pub use claim::{AgentLocation, Claim, ClaimRefusal, Ownership, Rival, RivalStatus};
 pub use cluster::{Cluster, ClusterStatus};
 use counts::Counts;
-pub use definition::{DefinitionStatus, FamilyRecord, TaskDefinition};
+pub use definition::{DefinitionStatus, FamilyRecord, RegisteredDefinition};
 use expiring_map::ExpiringMap;
 pub use health_status::Health;
 pub use host_paths::{FoundPaths, PathContent, PathNeed, WantedPaths};
@@ -110,7 +110,7 @@ pub struct State {
     pub(crate) version: StateVersion,
     pub(crate) clusters: Map<ClusterName, Arc<Cluster>>,
     pub(crate) families: Map<Family, FamilyRecord>,
-    pub(crate) definitions: Map<DefinitionId, Arc<TaskDefinition>>,
+    pub(crate) definitions: Map<DefinitionId, Arc<RegisteredDefinition>>,
     pub(crate) instances: Map<InstanceId, Arc<Instance>>,
     pub(crate) tasks: Map<TaskId, Arc<Task>>,
     pub(crate) nodes: Map<NodeId, NodeRecord>,
@@ -241,12 +241,12 @@ impl State {
 
     /// A revision.
     #[must_use]
-    pub fn definition(&self, id: &DefinitionId) -> Option<&TaskDefinition> {
+    pub fn definition(&self, id: &DefinitionId) -> Option<&RegisteredDefinition> {
         self.definitions.get(id).map(Arc::as_ref)
     }
 
     /// All revisions, by family and number.
-    pub fn definitions(&self) -> impl DoubleEndedIterator<Item = &TaskDefinition> {
+    pub fn definitions(&self) -> impl DoubleEndedIterator<Item = &RegisteredDefinition> {
         self.definitions.values().map(Arc::as_ref)
     }
 
@@ -254,7 +254,7 @@ impl State {
     pub fn definitions_in<R: std::ops::RangeBounds<DefinitionId>>(
         &self,
         range: R,
-    ) -> impl DoubleEndedIterator<Item = &TaskDefinition> {
+    ) -> impl DoubleEndedIterator<Item = &RegisteredDefinition> {
         self.definitions.range(range).map(|(_, it)| it.as_ref())
     }
 
@@ -262,7 +262,7 @@ impl State {
     pub fn definitions_of(
         &self,
         family: &Family,
-    ) -> impl DoubleEndedIterator<Item = &TaskDefinition> {
+    ) -> impl DoubleEndedIterator<Item = &RegisteredDefinition> {
         let bound = |revision| DefinitionId {
             family: family.clone(),
             revision,
@@ -274,7 +274,7 @@ impl State {
 
     /// The newest ACTIVE revision of a family.
     #[must_use]
-    pub fn newest_definition(&self, family: &Family) -> Option<&TaskDefinition> {
+    pub fn newest_definition(&self, family: &Family) -> Option<&RegisteredDefinition> {
         self.definitions_of(family)
             .rev()
             .find(|definition| definition.status == DefinitionStatus::Active)

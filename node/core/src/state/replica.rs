@@ -7,10 +7,9 @@ use std::sync::Arc;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_resources::stateful::{REPLICAS_MAX, RouteCheck, split_volume_name, volume_name};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::health::{is_healthy, unhealthy_at};
-use super::{DesiredStatus, Instance, Service, ServiceStatus, State, Task, TaskDefinition};
+use super::{DesiredStatus, Instance, RegisteredDefinition, Service, ServiceStatus, State, Task};
 use crate::documents::Document;
 use crate::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey};
 use crate::time::Millis;
@@ -93,7 +92,7 @@ impl Service {
     }
 }
 
-impl TaskDefinition {
+impl RegisteredDefinition {
     /// The definition with the names of one replica's sticky volumes. Its status and tags are not kept up to date.
     /// Panics unless `index` is below [`REPLICAS_MAX`], which `apply` ensures for every task.
     #[must_use]
@@ -107,27 +106,28 @@ impl TaskDefinition {
     }
 
     fn with_volumes_of(&self, index: u32) -> Self {
-        fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
-            list.and_then(Value::as_array_mut).into_iter().flatten()
-        }
-        let rename = |name: Option<&mut Value>| {
-            if let Some(Value::String(name)) = name
-                && self.spec.sticky_volumes.contains(name)
-            {
+        let rename = |name: &mut String| {
+            if self.spec.sticky_volumes.contains(name) {
                 *name = volume_name(name, index);
             }
         };
-        let mut document = self.document.object();
-        items(document.get_mut("volumes")).for_each(|it| rename(it.get_mut("name")));
-        items(document.get_mut("containerDefinitions"))
-            .flat_map(|it| items(it.get_mut("mountPoints")))
-            .for_each(|it| rename(it.get_mut("sourceVolume")));
+        let mut definition = self.parsed().clone();
+        for volume in &mut definition.volumes {
+            rename(&mut volume.name);
+        }
+        for mount in definition
+            .container_definitions
+            .iter_mut()
+            .flat_map(|container| &mut container.mount_points)
+        {
+            rename(&mut mount.source_volume);
+        }
         let mut spec = Arc::clone(&self.spec);
         for name in &mut Arc::make_mut(&mut spec).sticky_volumes {
             *name = volume_name(name, index);
         }
         Self {
-            document: Document::new(&document),
+            document: Document::new(&definition.to_object()),
             spec,
             feature_cache: Default::default(),
             ..self.clone()
@@ -144,7 +144,7 @@ impl TaskDefinition {
 impl State {
     /// The definition as the task runs it, with the names of its replica's volumes.
     #[must_use]
-    pub fn definition_of(&self, task: &Task) -> Option<&TaskDefinition> {
+    pub fn definition_of(&self, task: &Task) -> Option<&RegisteredDefinition> {
         Some(
             self.definition(&task.definition)?
                 .of_replica(task.replica_index()),
@@ -153,7 +153,7 @@ impl State {
 
     /// The definition of the service's primary deployment, if the service is active and stateful.
     #[must_use]
-    pub fn stateful_definition(&self, service: &Service) -> Option<&TaskDefinition> {
+    pub fn stateful_definition(&self, service: &Service) -> Option<&RegisteredDefinition> {
         self.definition(&service.primary()?.definition)
             .filter(|it| it.spec.stateful.is_some() && service.status == ServiceStatus::Active)
     }
@@ -278,7 +278,8 @@ impl State {
         name: &str,
     ) -> Option<(&'a Service, u32)> {
         let (declared, index) = split_volume_name(name);
-        let mounts = |it: &TaskDefinition| it.spec.sticky_volumes.iter().any(|it| it == declared);
+        let mounts =
+            |it: &RegisteredDefinition| it.spec.sticky_volumes.iter().any(|it| it == declared);
         let service = self
             .services_in(cluster)
             .find(|it| self.stateful_definition(it).is_some_and(mounts))?;

@@ -11,7 +11,7 @@ use quorate_bugs::{Bug, is_seeded};
 use quorate_resources::copy_mark::{self, CopyMark};
 use serde::{Deserialize, Serialize};
 
-use super::{Instance, State, Task, TaskDefinition};
+use super::{Instance, RegisteredDefinition, State, Task};
 use crate::documents::Overrides;
 use crate::ids::{ClusterName, InstanceId, TaskId};
 use crate::migrate::Rule;
@@ -210,7 +210,7 @@ impl fmt::Display for VolumeBlock {
     }
 }
 
-impl TaskDefinition {
+impl RegisteredDefinition {
     /// Whether a task of this definition must wait while another task writes to the sticky volume.
     #[must_use]
     pub fn writes_alone(&self, volume: &str, overrides: &Overrides) -> bool {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use super::hosting::group_in;
 use super::{
-    Cluster, Instance, NodeRecord, PlacementIndex, Set, State, Task, TaskDefinition, TaskStatus,
+    Cluster, Instance, NodeRecord, PlacementIndex, RegisteredDefinition, Set, State, Task,
+    TaskStatus,
 };
 use crate::ids::{DefinitionId, Family, TaskId};
 use crate::state::FamilyRecord;
@@ -34,7 +35,7 @@ impl State {
         self.families.insert(family, record);
     }
 
-    pub(crate) fn put_definition(&mut self, definition: TaskDefinition) {
+    pub(crate) fn put_definition(&mut self, definition: RegisteredDefinition) {
         self.unindex_deletion(&definition.id);
         if let Some(at) = definition.purge_at {
             self.index.deletions.insert((at, definition.id.clone()));
@@ -53,7 +54,7 @@ impl State {
         }
     }
 
-    fn count_definition(&mut self, definition: &TaskDefinition, direction: Direction) {
+    fn count_definition(&mut self, definition: &RegisteredDefinition, direction: Direction) {
         let bytes = stored_bytes(&definition.document, &definition.tags);
         self.table
             .count_revision(&definition.id.family, bytes, direction);

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::admin::{Alerts, Recipient};
-use serde_json::json;
+use quorate_operations::admin;
+use quorate_operations::admin::{Alerts, Recipient};
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show, table};
-use crate::response::Typed as _;
+use crate::response::Requests;
 
 const PASSWORD_MAX_BYTES: u64 = 4096;
 /// How long `alerts test` waits. It is longer than one delivery attempt.
@@ -65,19 +65,21 @@ pub(crate) async fn run(command: AlertsCommand, client_args: &ClientArgs) -> Res
     let (client, mut has_failed) = (client_args.access.client()?, false);
     match command {
         AlertsCommand::Ls => {}
-        AlertsCommand::Add { url, heartbeat } => drop(
+        AlertsCommand::Add { url, heartbeat } => {
             client
-                .call_quorate(
-                    "AddAlertRecipient",
-                    json!({"endpoint": url, "isHeartbeat": heartbeat}),
-                )
-                .await?,
-        ),
-        AlertsCommand::Rm { id } => drop(
+                .request(&admin::AddAlertRecipient {
+                    endpoint: url.clone(),
+                    is_heartbeat: heartbeat,
+                })
+                .await?;
+        }
+        AlertsCommand::Rm { id } => {
             client
-                .call_quorate("RemoveAlertRecipient", json!({"endpoint": id}))
-                .await?,
-        ),
+                .request(&admin::RemoveAlertRecipient {
+                    endpoint: id.clone(),
+                })
+                .await?;
+        }
         AlertsCommand::Test => has_failed = !test(&client).await?,
         AlertsCommand::Configure(it) => {
             let password = it
@@ -85,13 +87,20 @@ pub(crate) async fn run(command: AlertsCommand, client_args: &ClientArgs) -> Res
                 .as_ref()
                 .and_then(|_| io::stdin().lock().take(PASSWORD_MAX_BYTES).lines().next())
                 .transpose()?;
-            let input = json!({"smtp": it.smtp, "smtpUser": it.smtp_user, "smtpPassword": password, "from": it.from, "publicUrl": it.public_url, "allowedAddresses": it.allow_address});
-            client.call_quorate("ConfigureNotifications", input).await?;
+            let input = admin::ConfigureNotifications {
+                smtp: it.smtp.clone(),
+                smtp_user: it.smtp_user.clone(),
+                smtp_password: password.clone(),
+                from: it.from.clone(),
+                public_url: it.public_url.clone(),
+                allowed_addresses: it.allow_address.clone(),
+            };
+            client.request(&input).await?;
         }
     }
     show(
         client_args.output,
-        &client.call_quorate("DescribeAlerts", json!({})).await?,
+        &client.request_json(&admin::DescribeAlerts).await?,
         render,
     )?;
     if has_failed {
@@ -106,17 +115,11 @@ pub(crate) async fn run(command: AlertsCommand, client_args: &ClientArgs) -> Res
 /// Sends a test message, and waits until each recipient has received all its messages or has failed once. Returns whether all succeeded.
 async fn test(client: &Client) -> Result<bool, Failure> {
     let (before, deadline): (Alerts, _) = (
-        client
-            .call_quorate("TestAlerts", json!({}))
-            .await?
-            .typed()?,
+        client.request(&admin::TestAlerts).await?,
         Instant::now() + TEST_LIMIT,
     );
     while Instant::now() < deadline {
-        let now: Alerts = client
-            .call_quorate("DescribeAlerts", json!({}))
-            .await?
-            .typed()?;
+        let now: Alerts = client.request(&admin::DescribeAlerts).await?;
         let mut tested = now.recipients.iter().filter_map(|it| {
             Some((
                 it.waiting,

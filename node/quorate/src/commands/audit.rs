@@ -3,14 +3,13 @@
 use std::io::{self, Write as _};
 
 use clap::Args;
-use quorate_responses::{WithJson, admin};
-use serde_json::json;
+use quorate_operations::{WithJson, admin};
 
 use super::ClientArgs;
 use super::logs::since;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {
@@ -38,17 +37,16 @@ pub(crate) struct AuditArgs {
 }
 
 pub(crate) async fn run(args: AuditArgs, client_args: &ClientArgs) -> Result<(), Failure> {
-    let input = json!({
-        "startTime": args.since.unwrap_or(0).max(0), "endTime": args.until.map(|ms| ms.max(0) + 1), "limit": args.limit,
-        "principal": args.principal.unwrap_or_default(), "action": args.action.unwrap_or_default(),
-        "resource": args.resource.unwrap_or_default(), "decision": args.decision.unwrap_or_default(),
-    });
-    let answer = client_args
-        .access
-        .client()?
-        .call_quorate("ReadAuditLog", input)
-        .await?
-        .with_json::<admin::AuditPage>()?;
+    let input = admin::ReadAuditLog {
+        start_time: args.since.unwrap_or(0).max(0).unsigned_abs(),
+        end_time: args.until.map(|ms| ms.max(0).unsigned_abs() + 1),
+        limit: Some(args.limit),
+        principal: args.principal.unwrap_or_default(),
+        action: args.action.unwrap_or_default(),
+        resource: args.resource.unwrap_or_default(),
+        decision: args.decision.unwrap_or_default(),
+    };
+    let answer = client_args.access.client()?.request_json(&input).await?;
     show_text(client_args.output, &answer, &lines_table(&answer))?;
     if let Some(oldest) = answer.lines.first().filter(|_| answer.has_older) {
         writeln!(

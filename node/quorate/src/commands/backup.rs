@@ -1,5 +1,6 @@
 //! `quorate backup`: saves the cluster's state to a file, inspects backups, and dispatches the restore and off-site commands.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -7,10 +8,12 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use quorate_client::{Client, Download};
+use quorate_operations::admin;
 use quorate_raft::{About, check_backup, read_backup};
-use quorate_responses::admin;
+use quorate_resources::without_nulls;
 use quorate_services::keychain::{FileKey, Keychain, decrypted, remove_secret};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::ClientArgs;
 use super::backup_blobs::Copied;
@@ -22,7 +25,7 @@ use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::outline::outline;
 use crate::render::show_text;
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The size of the read buffer. It is large because backups are read sequentially.
 const READ_BYTES: usize = 1 << 20;
@@ -89,7 +92,7 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
             Some(off_site) => {
                 let (loaded, names) = Box::pin(source.load(&off_site)).await?;
                 let mut summary = contents(&loaded);
-                summary["offSiteBackups"] = json!(names);
+                summary.off_site_backups = Some(names);
                 summary
             }
             None => inspect(&file, key_file.as_deref())?,
@@ -107,7 +110,11 @@ pub(crate) async fn run(command: BackupCommand, client_args: &ClientArgs) -> Res
         }
         BackupCommand::TakeOver { yes, force } => return take_over(client_args, yes, force).await,
     };
-    show_text(client_args.output, &summary, &outline(&summary))
+    show_text(
+        client_args.output,
+        &summary,
+        &outline(&without_nulls(&summary)),
+    )
 }
 
 async fn take_over(
@@ -126,9 +133,7 @@ async fn take_over(
     for cluster in &super::cluster::describe_all(&client).await?.clusters {
         super::volume::backups::refresh(&client, &cluster.cluster_name).await;
     }
-    let answer = client
-        .call_quorate("TakeOver", json!({"force": force}))
-        .await?;
+    let answer = client.request_json(&admin::TakeOver { force }).await?;
     show_text(
         client_args.output,
         &answer,
@@ -147,7 +152,7 @@ async fn save(
     key_file: Option<&Path>,
     blobs: Option<PathBuf>,
     client_args: &ClientArgs,
-) -> Result<Value, Failure> {
+) -> Result<Summary, Failure> {
     let keychain = key_file
         .map(Keychain::load)
         .transpose()
@@ -196,13 +201,15 @@ async fn save(
         );
     }
     fs::rename(&unfinished, &path).map_err(failed("rename"))?;
-    let mut summary = metadata_json(&about, &digest.to_string());
-    summary["file"] = path.display().to_string().into();
-    summary["bytes"] = bytes.into();
-    summary["encrypted"] = true.into();
+    let mut summary = Summary {
+        file: Some(path.display().to_string()),
+        bytes: Some(bytes),
+        encrypted: Some(true),
+        ..Summary::of(&about, &digest.to_string())
+    };
     if let Some(copied) = copied {
         require_all_blobs(&path, &copied)?;
-        summary["blobs"] = json!(copied);
+        summary.blobs = Some(copied);
     }
     Ok(summary)
 }
@@ -210,19 +217,19 @@ async fn save(
 /// The key that encrypts the backup. It comes from a node, unless the user has the key file.
 async fn file_key(client: &Client, keychain: Option<&Keychain>) -> Result<FileKey, Failure> {
     let Some(keychain) = keychain else {
-        let mut answer = client.call_quorate("SaveBackup", json!({})).await?;
-        return serde_json::from_value(answer["fileKey"].take()).map_err(|_| {
+        let answer = client.request(&admin::SaveBackup).await?;
+        return serde_json::from_value(answer.file_key).map_err(|error| {
             Failure::new(
                 Exit::Failed,
-                "nothing was saved: the node is too old to encrypt a backup",
+                "nothing was saved: the node's key for the backup cannot be read",
             )
-            .next("name the cluster's key file with --key-file")
+            .because(error)
         });
     };
     // Encrypt with the key that the cluster uses. The newest key may come from a failed rotation, and be missing from other copies of the file.
     if keychain.current_fingerprint() != keychain.fingerprint() {
-        let security = client.call_quorate("DescribeSecurity", json!({})).await?;
-        keychain.select(&security.typed::<admin::Security>()?.key_file.fingerprint);
+        let security = client.request(&admin::DescribeSecurity).await?;
+        keychain.select(&security.key_file.fingerprint);
     }
     Ok(FileKey::new(keychain))
 }
@@ -297,7 +304,7 @@ fn open(path: &Path, key_file: Option<&Path>) -> io::Result<Box<dyn Read>> {
     )
 }
 
-fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
+fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Summary, Failure> {
     let failed = || format!("{} cannot be restored", path.display());
     let file = open(path, key_file).map_err(|error| {
         Failure::new(Exit::NotFound, format!("cannot open {}", path.display())).because(error)
@@ -311,17 +318,19 @@ fn inspect(path: &Path, key_file: Option<&Path>) -> Result<Value, Failure> {
     Ok(contents(&(about, state, digest)))
 }
 
-fn contents((about, state, digest): &quorate_server::disaster::Loaded) -> Value {
-    let mut summary = metadata_json(about, &digest.to_string());
-    summary["contents"] = json!({
-        "clusters": state.clusters().count(),
-        "containerInstances": state.instances().count(),
-        "taskDefinitions": state.definitions().count(),
-        "services": state.services().count(),
-        "tasks": state.tasks().count(),
-        "accessKeys": state.access_keys().count(),
-    });
-    summary
+fn contents((about, state, digest): &quorate_server::disaster::Loaded) -> Summary {
+    let counts = [
+        ("clusters", state.clusters().count()),
+        ("containerInstances", state.instances().count()),
+        ("taskDefinitions", state.definitions().count()),
+        ("services", state.services().count()),
+        ("tasks", state.tasks().count()),
+        ("accessKeys", state.access_keys().count()),
+    ];
+    Summary {
+        contents: Some(counts.into()),
+        ..Summary::of(about, &digest.to_string())
+    }
 }
 
 /// Returns the reason why a restore could not use this key file, if there is one.
@@ -337,19 +346,52 @@ fn key_file_mismatch(path: &Path, about: &About) -> Option<String> {
     }
 }
 
-/// Returns a backup's metadata as the JSON that the backup commands print.
-pub(super) fn metadata_json(about: &About, digest: &str) -> Value {
-    let at = i64::try_from(about.at_ms).ok();
-    let at = at.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-    let members = about.members.iter();
-    json!({
-        "savedAt": at.map(|at| at.to_string()),
-        "clusterId": about.cluster_id,
-        "appliedIndex": about.index,
-        "digest": digest,
-        "savedByNode": about.node,
-        "nodes": members.map(|member| format!("{} {}", member.node, member.peer_address)).collect::<Vec<_>>(),
-        "version": about.version,
-        "keyFile": Some(&about.key_file).filter(|print| !print.is_empty()),
-    })
+/// What the backup commands print.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Summary {
+    pub(super) saved_at: Option<String>,
+    cluster_id: String,
+    applied_index: u64,
+    digest: String,
+    saved_by_node: u64,
+    nodes: Vec<String>,
+    version: String,
+    key_file: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encrypted: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contents: Option<BTreeMap<&'static str, usize>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    off_site_backups: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) blobs: Option<Copied>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) restored: Option<Value>,
+}
+
+impl Summary {
+    pub(super) fn of(about: &About, digest: &str) -> Self {
+        let at = i64::try_from(about.at_ms).ok();
+        let at = at.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
+        Self {
+            saved_at: at.map(|at| at.to_string()),
+            cluster_id: about.cluster_id.clone(),
+            applied_index: about.index,
+            digest: digest.to_owned(),
+            saved_by_node: about.node,
+            nodes: about
+                .members
+                .iter()
+                .map(|member| format!("{} {}", member.node, member.peer_address))
+                .collect(),
+            version: about.version.clone(),
+            key_file: (!about.key_file.is_empty()).then(|| about.key_file.clone()),
+            ..Self::default()
+        }
+    }
 }

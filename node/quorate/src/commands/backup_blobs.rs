@@ -20,7 +20,7 @@ use crate::failure::{Exit, Failure};
 /// Download attempts for each blob. Each attempt uses another node.
 const ATTEMPTS: usize = 3;
 
-#[derive(Default, Serialize)]
+#[derive(Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Copied {
     copied: usize,

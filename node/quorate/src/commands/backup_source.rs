@@ -4,12 +4,12 @@ use std::io;
 use std::path::Path;
 
 use clap::Args;
+use quorate_operations::admin;
 use quorate_raft::read_backup;
 use quorate_server::destination::Store;
 use quorate_server::destination::off_site::{Entry, candidates};
 use quorate_server::disaster::Loaded;
 use quorate_services::keychain::Keychain;
-use quorate_services::volumes::destinations::PutRequest;
 use quorate_services::volumes::off_site::DESTINATION;
 
 use super::off_site::BucketArgs;
@@ -31,7 +31,7 @@ pub(crate) struct SourceArgs {
 
 /// An open destination.
 pub(super) struct Source {
-    pub(super) destination: PutRequest,
+    pub(super) destination: admin::DestinationRequest,
     pub(super) store: Store,
     pub(super) keychain: Keychain,
 }
@@ -140,8 +140,7 @@ impl Source {
             place.to_owned()
         };
         let destination = bucket.destination(DESTINATION, &url.to_string_lossy())?;
-        let address = destination
-            .address()
+        let address = quorate_services::volumes::destinations::address_of(&destination)
             .map_err(|why| Failure::new(Exit::Usage, why.message()))?;
         Ok(Self {
             store: Store::open(&address)?,

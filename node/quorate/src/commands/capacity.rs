@@ -1,18 +1,18 @@
 //! `quorate capacity`: the machines of managed scaling.
 
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::Failure;
 use crate::render::{row, show, table, time};
+use crate::response::Requests;
 
 pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
     let answer = client_args
         .access
         .client()?
-        .call_quorate("DescribeManagedScaling", json!({}))
+        .request_json(&admin::DescribeManagedScaling)
         .await?;
     show(
         client_args.output,

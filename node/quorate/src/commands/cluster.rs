@@ -2,13 +2,13 @@
 
 use clap::Subcommand;
 use quorate_client::Client;
-use quorate_responses::{WithJson, ecs};
+use quorate_operations::{WithJson, admin, ecs};
 use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
-use crate::render::{row, show, show_text, table};
-use crate::response::{Typed, list_all};
+use crate::render::{row, show_text, table};
+use crate::response::Requests;
 
 /// The subcommands for clusters.
 #[derive(Debug, Subcommand)]
@@ -39,61 +39,70 @@ pub(crate) enum ClusterCommand {
 
 pub(crate) async fn run(command: ClusterCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let answer = match command {
+    let (json, cluster) = match command {
         ClusterCommand::Ls => {
             let all = describe_all(&client).await?;
             return show_text(client_args.output, &all, &clusters_table(&all.clusters));
         }
         ClusterCommand::Create { name } => {
-            client
-                .call("CreateCluster", json!({"clusterName": name}))
-                .await?
+            let answer = client
+                .request_json(&ecs::CreateCluster {
+                    cluster_name: name.clone(),
+                })
+                .await?;
+            (answer.json, answer.value.cluster)
         }
         ClusterCommand::Assign {
             cluster,
             kind,
             name,
         } => {
-            let request = json!({"cluster": cluster, "kind": kind, "name": name});
-            client.call_quorate("AssignOwner", request.clone()).await?;
+            let request = admin::AssignOwner {
+                cluster: cluster.clone(),
+                kind: kind.clone(),
+                name: name.clone(),
+            };
+            client.request(&request).await?;
             let text = format!("The {kind} {name} now belongs to the cluster {cluster}.\n");
             return show_text(client_args.output, &request, &text);
         }
         ClusterCommand::Delete { cluster } => {
-            client
-                .call("DeleteCluster", json!({"cluster": cluster}))
-                .await?
+            let answer = client
+                .request_json(&ecs::DeleteCluster {
+                    cluster: cluster.clone(),
+                })
+                .await?;
+            (answer.json, answer.value.cluster)
         }
     };
-    show(
-        client_args.output,
-        &answer,
-        |one: &ecs::CreateClusterResponse| clusters_table(std::slice::from_ref(&one.cluster)),
-    )
+    show_text(client_args.output, &json, &clusters_table(&[cluster]))
 }
 
 /// Every cluster that the caller may describe.
 pub(crate) async fn describe_all(
     client: &Client,
 ) -> Result<WithJson<ecs::DescribeClustersResponse>, Failure> {
-    let arns = list_all(client, "ListClusters", json!({}), "clusterArns").await?;
+    let arns = client.all_pages(ecs::ListClusters::default()).await?;
     let describe = async |arns: &[String]| match client
-        .describe("DescribeClusters", json!({}), "clusters", arns)
+        .request_in_batches(&ecs::DescribeClusters {
+            clusters: arns.to_vec(),
+        })
         .await
     {
         Err(error) if error.code() == Some("AccessDeniedException") => Ok(None),
         described => described.map(Some),
     };
     if let Some(all) = describe(&arns).await? {
-        return Ok(all.with_json()?);
+        return Ok(all);
     }
     let mut clusters = Vec::new();
     for arn in arns.chunks(1) {
-        let found: ecs::DescribeClustersResponse =
-            describe(arn).await?.unwrap_or_default().typed()?;
-        clusters.extend(found.clusters);
+        clusters.extend(describe(arn).await?.unwrap_or_default().value.clusters);
     }
-    Ok(json!({"clusters": clusters, "failures": []}).with_json()?)
+    Ok(WithJson {
+        json: json!({"clusters": clusters, "failures": []}),
+        value: ecs::DescribeClustersResponse { clusters },
+    })
 }
 
 /// Renders clusters as a table.

@@ -1,14 +1,13 @@
 //! `quorate console`: prints a one-time link that signs in to the web console.
 
 use quorate_client::Client;
-use quorate_responses::admin;
+use quorate_operations::admin;
 use serde::Serialize;
-use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::show_text;
-use crate::response::Typed;
+use crate::response::Requests;
 
 pub(crate) async fn run(client_args: &ClientArgs) -> Result<(), Failure> {
     let link = link(&client_args.access.client()?).await?;
@@ -23,10 +22,7 @@ pub(crate) struct Link {
 }
 
 pub(crate) async fn link(client: &Client) -> Result<Link, Failure> {
-    let created: admin::ConsoleLink = client
-        .call_quorate("CreateConsoleLink", json!({}))
-        .await?
-        .typed()?;
+    let created = client.request(&admin::CreateConsoleLink).await?;
     Ok(Link {
         url: format!(
             "{}{}",

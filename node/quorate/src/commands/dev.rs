@@ -46,7 +46,7 @@ pub(crate) struct DevArgs {
     data_dir: Option<PathBuf>,
     /// How long a service's task must run before it counts as healthy, if it has no health check [default: 40s]
     #[arg(long, value_name = "SPAN")]
-    healthy_after: Option<quorate_server::config::Span>,
+    healthy_after: Option<quorate_resources::span::Span>,
     /// Whether tasks get addresses, security groups and DNS. If you run as root and use Docker, `auto` adds network links and firewall rules to
     /// this machine, and removes them on exit
     #[arg(long, value_name = "WHEN", default_value = "auto", value_parser = ["auto", "required", "off"])]

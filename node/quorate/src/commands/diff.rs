@@ -1,12 +1,13 @@
 //! `quorate diff`: shows what changed between two points in time, and which API calls caused each change.
 
 use clap::Args;
-use quorate_responses::admin;
-use serde_json::{Value, json};
+use quorate_operations::admin;
+use serde_json::Value;
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, short, show, table};
+use crate::response::Requests;
 
 /// The most changed members that a table row shows. JSON output has all of them.
 const MEMBERS_SHOWN: usize = 3;
@@ -25,14 +26,14 @@ pub(crate) struct DiffArgs {
 }
 
 pub(crate) async fn run(args: &DiffArgs, client_args: &ClientArgs) -> Result<(), Failure> {
-    let mut body = json!({ "from": args.from });
-    for (member, value) in [("to", &args.to), ("cluster", &args.cluster)] {
-        if let Some(value) = value {
-            body[member] = value.as_str().into();
-        }
-    }
+    let body = admin::DescribeChanges {
+        from: args.from.clone(),
+        to: args.to.clone(),
+        cluster: args.cluster.clone(),
+        ..Default::default()
+    };
     let client = client_args.access.client()?;
-    let answer = client.call_quorate("DescribeChanges", body).await?;
+    let answer = client.request_json(&body).await?;
     show(client_args.output, &answer, differences)
 }
 
@@ -106,6 +107,7 @@ fn word(value: &Value) -> String {
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::json;
 
     #[test]
     fn a_row_says_what_changed_and_by_whom() {

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 
 use clap::{Args, ValueEnum};
 use quorate_client::{ClientError, EventQuery, Events, ToldEvent};
-use quorate_responses::ecs;
+use quorate_operations::ecs;
 
 use super::ClientArgs;
 use crate::failure::Failure;

@@ -4,15 +4,14 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _};
 
 use clap::Args;
 use quorate_client::{Client, SessionEvent, SessionInput, SessionOutput, TerminalSize};
-use quorate_responses::ecs;
+use quorate_operations::{admin, ecs};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
-use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use super::compose::Scope;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::signals::unless_interrupted;
 use crate::target::TargetArgs;
 
@@ -95,18 +94,30 @@ pub(super) async fn open(
     let task = target.running_task(client).await?;
     let command = shlex::try_join(words.iter().copied())
         .map_err(|error| Failure::new(Exit::Usage, "the command is invalid").because(error))?;
-    let mut request = json!({"cluster": target.cluster, "task": task.task_arn, "container": target.container, "command": command, "interactive": true});
-    let answer = match user {
-        Some(user) => {
-            request["user"] = user.into();
+    let started = match user {
+        Some(user) => client
+            .request(&admin::ExecuteCommandAsUser {
+                cluster: Some(target.cluster.clone()),
+                task: task.task_arn.clone(),
+                container: target.container.clone(),
+                command: command.clone(),
+                interactive: true,
+                user: user.to_owned(),
+            })
+            .await
+            .map_err(super::compose::refusal)?,
+        None => {
             client
-                .call_quorate("ExecuteCommandAsUser", request)
-                .await
-                .map_err(super::compose::refusal)?
+                .request(&ecs::ExecuteCommand {
+                    cluster: target.cluster.clone(),
+                    task: task.task_arn.clone(),
+                    container: target.container.clone().unwrap_or_default(),
+                    command: command.clone(),
+                    interactive: true,
+                })
+                .await?
         }
-        None => client.call("ExecuteCommand", request).await?,
     };
-    let started: ecs::ExecuteCommandResponse = answer.typed()?;
     client
         .open_session(&started.session.json, terminal)
         .await

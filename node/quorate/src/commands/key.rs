@@ -1,13 +1,16 @@
 //! `quorate key`: manages the access keys that are stored in the cluster and accepted by every node.
 
 use clap::Subcommand;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_client::Client;
+use quorate_operations::admin;
+use quorate_resources::span::Span;
 
 use super::ClientArgs;
 use crate::escape;
 use crate::failure::Failure;
 use crate::render::{row, show, table, time};
+use crate::response::Requests;
+use quorate_operations::WithJson;
 
 /// The subcommands for access keys.
 #[derive(Debug, Subcommand)]
@@ -66,8 +69,14 @@ pub(crate) enum KeyCommand {
 
 pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let status = |key: String, status: &str| json!({"accessKeyId": key, "status": status});
-    let (operation, input) = match command {
+    let update = |key: String, status: &str| {
+        admin::UpdateAccessKey(admin::AccessKeyRequest {
+            access_key_id: key,
+            status: status.to_owned(),
+            ..Default::default()
+        })
+    };
+    let answer = match command {
         KeyCommand::Create {
             user,
             admin,
@@ -76,60 +85,87 @@ pub(crate) async fn run(command: KeyCommand, client_args: &ClientArgs) -> Result
             cluster,
         } => {
             let levels = [
-                ("read-only", read_only),
-                ("deployer", deployer),
-                ("cluster", cluster.is_some()),
+                (admin::Access::ReadOnly, read_only),
+                (admin::Access::Deployer, deployer),
+                (admin::Access::Cluster, cluster.is_some()),
             ];
             let access = levels
                 .into_iter()
                 .find_map(|(access, is_asked)| is_asked.then_some(access));
-            if access.is_some() {
-                client
-                    .call_quorate(
-                        "CreateLimitedUser",
-                        json!({"userName": user, "access": access, "cluster": cluster}),
-                    )
-                    .await?;
-            }
-            let made = client
-                .call_quorate(
-                    "CreateAccessKey",
-                    json!({"userName": user, "requiresUser": !admin, "requiresAdministrator": admin}),
-                )
-                .await?;
+            let made = create(&client, user, access, cluster, admin).await?;
             return show(client_args.output, &made, |made| {
                 variables(made) + &connection_hint(&client)
             });
         }
         KeyCommand::Ls { user } => {
             let listed = client
-                .call_quorate("ListAccessKeys", json!({ "userName": user }))
+                .request_json(&admin::ListAccessKeys(admin::AccessKeyRequest {
+                    user_name: user.clone(),
+                    ..Default::default()
+                }))
                 .await?;
             return show(client_args.output, &listed, |all: &admin::AccessKeyList| {
                 keys_table(&all.access_keys)
             });
         }
-        KeyCommand::Disable { key } => ("UpdateAccessKey", status(key, "Inactive")),
-        KeyCommand::Enable { key } => ("UpdateAccessKey", status(key, "Active")),
-        KeyCommand::Expire { key, ttl_s, .. } => (
-            "ExpireAccessKey",
-            json!({"accessKeyId": key, "ttlSeconds": ttl_s}),
-        ),
-        KeyCommand::Delete { key } => ("DeleteAccessKey", json!({ "accessKeyId": key })),
-    };
-    let answer = client.call_quorate(operation, input).await?;
-    show(client_args.output, &answer, |one: &admin::OneAccessKey| {
-        if operation == "DeleteAccessKey" {
-            return format!("deleted {}\n", one.access_key.access_key_id);
+        KeyCommand::Disable { key } => client.request_json(&update(key, "Inactive")).await?,
+        KeyCommand::Enable { key } => client.request_json(&update(key, "Active")).await?,
+        KeyCommand::Expire { key, ttl_s, .. } => {
+            client
+                .request_json(&admin::ExpireAccessKey {
+                    access_key_id: key.clone(),
+                    ttl_seconds: ttl_s,
+                })
+                .await?
         }
+        KeyCommand::Delete { key } => {
+            let deleted = client
+                .request_json(&admin::DeleteAccessKey(admin::AccessKeyRequest {
+                    access_key_id: key.clone(),
+                    ..Default::default()
+                }))
+                .await?;
+            return show(client_args.output, &deleted, |one| {
+                format!("deleted {}\n", one.access_key.access_key_id)
+            });
+        }
+    };
+    show(client_args.output, &answer, |one| {
         keys_table(std::slice::from_ref(&one.access_key))
     })
 }
 
+/// Creates a key for `user`. With `access`, it first creates the user with those rights.
+async fn create(
+    client: &Client,
+    user: String,
+    access: Option<admin::Access>,
+    cluster: Option<String>,
+    is_administrator: bool,
+) -> Result<WithJson<admin::OneAccessKey>, Failure> {
+    if let Some(access) = access {
+        let limited = admin::CreateLimitedUser {
+            user_name: user.clone(),
+            access,
+            cluster,
+        };
+        client.request(&limited).await?;
+    }
+    let request = admin::AccessKeyRequest {
+        user_name: Some(user),
+        requires_user: !is_administrator,
+        requires_administrator: is_administrator,
+        ..Default::default()
+    };
+    Ok(client
+        .request_json(&admin::CreateAccessKey(request))
+        .await?)
+}
+
 fn seconds(text: &str) -> Result<u64, String> {
-    quorate_services::admin::parse_span(text)
-        .and_then(|span| u64::try_from(span.as_secs()).ok())
-        .ok_or_else(|| "expected a span such as 12h or 90d".to_owned())
+    text.parse::<Span>()
+        .map(|span| span.duration().as_secs())
+        .map_err(|_| "expected a span such as 12h or 90d".to_owned())
 }
 
 /// Shell assignments, for `eval "$(quorate key create USER)"`.
@@ -144,7 +180,7 @@ fn variables(made: &admin::OneAccessKey) -> String {
 }
 
 /// The other settings that the key's owner needs. They are comments, so that `eval` does not redirect a shell that is already set up.
-fn connection_hint(client: &quorate_client::Client) -> String {
+fn connection_hint(client: &Client) -> String {
     let endpoint = client.endpoint();
     let authority = if endpoint.starts_with("https://") {
         "# Unless the nodes have a publicly trusted certificate, save the output of `quorate ca show` as ca.pem, and set:\n\
@@ -182,6 +218,7 @@ fn keys_table(keys: &[admin::AccessKey]) -> String {
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::json;
 
     #[test]
     fn a_new_key_is_printed_for_a_shell_and_others_as_rows() {

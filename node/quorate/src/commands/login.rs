@@ -13,7 +13,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use clap::Args;
 use quorate_client::{Client, DEFAULT_TIMEOUT, client_token};
-use quorate_responses::admin::Login;
+use quorate_operations::admin;
+use quorate_operations::admin::Login;
 use serde::Deserialize;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
@@ -22,6 +23,7 @@ use tokio::sync::mpsc;
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, show_text, time};
+use crate::response::Requests;
 use crate::saved_login::is_current;
 
 /// The sign-in timeout, which equals the time for which the node remembers the attempt.
@@ -240,7 +242,7 @@ pub(crate) async fn logout(access: &crate::access::Access) -> Result<(), Failure
     let client = access.signed_in_client()?;
     access.saved_login()?.remove()?;
     if let Some(client) = client
-        && let Err(error) = client.call_quorate("SignOut", serde_json::json!({})).await
+        && let Err(error) = client.request(&admin::SignOut).await
     {
         let what = "the saved credentials are deleted, but copies of them and open shells keep working until the sign-in expires";
         return Err(Failure::new(Exit::Failed, what).because(error));

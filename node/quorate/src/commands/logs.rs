@@ -7,9 +7,10 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use quorate_client::Client;
-use quorate_responses::{admin, ecs};
-use quorate_services::admin::parse_span;
-use serde_json::{Value, json};
+use quorate_operations::{admin, ecs};
+use quorate_resources::span::Span;
+
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
@@ -17,7 +18,7 @@ use super::compose::Scope;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::Format;
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::target::{Target, TargetArgs};
 
 pub(crate) const POLL: Duration = Duration::from_millis(200);
@@ -51,7 +52,11 @@ pub(crate) struct LogsArgs {
 
 /// Parses an age or an RFC 3339 time into Unix milliseconds.
 pub(super) fn since(text: &str) -> Result<i64, String> {
-    let ago = || Timestamp::now().checked_sub(parse_span(text)?.abs()).ok();
+    let ago = || {
+        Timestamp::now()
+            .checked_sub(Span::parse_age(text)?.duration())
+            .ok()
+    };
     text.parse()
         .ok()
         .or_else(ago)
@@ -65,13 +70,13 @@ pub(super) fn since(text: &str) -> Result<i64, String> {
 /// Reads the responses of ReadTaskLogs one after the other.
 pub(crate) struct LogReader<'a> {
     client: &'a Client,
-    request: Value,
+    request: admin::ReadTaskLogs,
     warned: Vec<String>,
     has_answered: bool,
 }
 
 impl<'a> LogReader<'a> {
-    pub(crate) fn new(client: &'a Client, request: Value) -> Self {
+    pub(crate) fn new(client: &'a Client, request: admin::ReadTaskLogs) -> Self {
         Self {
             client,
             request,
@@ -84,20 +89,17 @@ impl<'a> LogReader<'a> {
     pub(crate) async fn next(&mut self) -> Result<admin::LogPage, Failure> {
         let deadline = Instant::now() + OUTAGE_LIMIT;
         let page: admin::LogPage = loop {
-            match self
-                .client
-                .call_quorate("ReadTaskLogs", self.request.clone())
-                .await
-            {
+            match self.client.request(&self.request).await {
                 Err(error)
                     if self.has_answered && error.is_passing() && Instant::now() < deadline =>
                 {
                     sleep(RETRY_PAUSE).await;
                 }
-                other => break other?.typed()?,
+                other => break other?,
             }
         };
-        (self.request["nextToken"], self.has_answered) = (json!(page.next_token), true);
+        self.request.next_token = Some(page.next_token.clone());
+        self.has_answered = true;
         for warning in &page.warnings {
             if !self.warned.iter().any(|known| known == warning) {
                 warn(warning);
@@ -164,17 +166,22 @@ async fn open<'a>(
     args: &LogsArgs,
     target: &TargetArgs,
 ) -> Result<Stream<'a>, Failure> {
-    let mut request = json!({
-        "cluster": target.cluster, "container": target.container.as_deref().unwrap_or_default(), "startTime": args.since.unwrap_or(0),
-        "acceptsPartial": !args.follow, "tail": args.tail, "grep": args.grep.as_deref().unwrap_or_default(),
-    });
+    let mut request = admin::ReadTaskLogs {
+        cluster: Some(target.cluster.clone()),
+        container: target.container.as_deref().unwrap_or_default().to_owned(),
+        start_time: args.since.unwrap_or(0),
+        accepts_partial: !args.follow,
+        tail: args.tail,
+        grep: args.grep.as_deref().unwrap_or_default().to_owned(),
+        ..Default::default()
+    };
     let (containers, is_service) = match target.resolve(client).await? {
         Target::Service(service) => {
-            request["service"] = service.into();
+            request.service = service;
             (None, true)
         }
         Target::Task(id) => {
-            request["task"] = id.as_str().into();
+            request.task.clone_from(&id);
             (containers_of(client, target, &id).await?, false)
         }
     };
@@ -263,21 +270,18 @@ async fn containers_of(
     target: &TargetArgs,
     id: &str,
 ) -> Result<Option<usize>, Failure> {
-    let described = if id.len() == 32 {
+    let mut described = if id.len() == 32 {
         client
-            .call(
-                "DescribeTasks",
-                json!({"cluster": target.cluster, "tasks": [id]}),
-            )
+            .request(&ecs::DescribeTasks {
+                cluster: target.cluster.clone(),
+                tasks: vec![id.to_owned()],
+                ..Default::default()
+            })
             .await?
     } else {
-        Value::Null
+        ecs::DescribeTasksResponse::default()
     };
-    let task = described
-        .typed::<ecs::DescribeTasksResponse>()?
-        .tasks
-        .pop()
-        .unwrap_or_default();
+    let task = described.tasks.pop().unwrap_or_default();
     let names: Vec<String> = task
         .value
         .containers
@@ -286,12 +290,15 @@ async fn containers_of(
         .collect();
     if names.is_empty() {
         let any = client
-            .call_quorate(
-                "ReadTaskLogs",
-                json!({"cluster": target.cluster, "task": id, "tail": 1, "acceptsPartial": true}),
-            )
+            .request(&admin::ReadTaskLogs {
+                cluster: Some(target.cluster.clone()),
+                task: id.to_owned(),
+                tail: Some(1),
+                accepts_partial: true,
+                ..Default::default()
+            })
             .await?;
-        return if any.typed::<admin::LogPage>()?.events.is_empty() {
+        return if any.events.is_empty() {
             Err(target.not_found())
         } else {
             Ok(None)
@@ -315,11 +322,19 @@ async fn containers_of(
 
 /// The end of a task's output, indented, for an error message.
 pub(crate) async fn last_lines(client: &Client, task: &ecs::Task) -> Result<String, Failure> {
-    let request = json!({"cluster": task.cluster_arn, "task": task.task_arn.rsplit('/').next(), "tail": 5, "acceptsPartial": true});
-    let page: admin::LogPage = client
-        .call_quorate("ReadTaskLogs", request)
-        .await?
-        .typed()?;
+    let request = admin::ReadTaskLogs {
+        cluster: Some(task.cluster_arn.clone()),
+        task: task
+            .task_arn
+            .rsplit('/')
+            .next()
+            .unwrap_or_default()
+            .to_owned(),
+        tail: Some(5),
+        accepts_partial: true,
+        ..Default::default()
+    };
+    let page = client.request(&request).await?;
     Ok(page
         .events
         .iter()

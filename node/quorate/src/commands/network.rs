@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use ipnet::Ipv4Net;
 use quorate_client::Client;
+use quorate_operations::{WithJson, admin};
 use quorate_resources::sites::WIREGUARD_PORT;
-use quorate_responses::{WithJson, admin};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +15,7 @@ use super::volume::jobs::{confirm, note};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The timeout of a check. It covers a container's start, 15 seconds for unanswered probes, and the heartbeat that carries the result.
 const CHECK_LIMIT: Duration = Duration::from_secs(45);
@@ -93,11 +93,15 @@ async fn create(client: &Client, args: CreateArgs, output: Format) -> Result<(),
     } = args;
     for id in ids {
         let parent = vpc.take().filter(|_| !id.starts_with("vpc-"));
-        let input = json!({"id": id, "vpcId": parent, "cidrBlock": cidr.take()});
-        let created = client.call_quorate("CreateNetworkResource", input).await?;
-        let vpc = vpc.insert(created["vpcId"].as_str().unwrap_or_default().to_owned());
-        let text = match created["cidrBlock"].as_str() {
-            _ if created["existed"] == true => format!("{id} exists already.\n"),
+        let input = admin::CreateNetworkResource {
+            id: id.clone(),
+            vpc_id: parent.clone(),
+            cidr_block: cidr.take().as_ref().map(ToString::to_string),
+        };
+        let created = client.request_json(&input).await?;
+        let vpc = vpc.insert(created.vpc_id.clone());
+        let text = match created.cidr_block {
+            _ if created.existed => format!("{id} exists already.\n"),
             Some(range) if *vpc == id => format!("Created {id} with the range {range}.\n"),
             Some(range) => format!("Created {id} in {vpc}, with the range {range}.\n"),
             None => format!(
@@ -110,10 +114,7 @@ async fn create(client: &Client, args: CreateArgs, output: Format) -> Result<(),
 }
 
 async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Result<(), Failure> {
-    let network: admin::Network = client
-        .call_quorate("DescribeNetwork", json!({}))
-        .await?
-        .typed()?;
+    let network = client.request(&admin::DescribeNetwork).await?;
     let encrypted = (args.encrypt || args.no_encrypt).then_some(args.encrypt);
     let addresses = (args.no_public_address || !args.public_addresses.is_empty())
         .then_some(args.public_addresses);
@@ -129,15 +130,21 @@ async fn configure(client: &Client, args: ConfigureArgs, output: Format) -> Resu
         (args.no_outside_proxy || !args.outside_proxies.is_empty()).then_some(args.outside_proxies);
     let destinations =
         (args.no_drill_allow || !args.drill_allow.is_empty()).then_some(args.drill_allow);
-    let input = quorate_resources::without_nulls(&json!({
-        "encrypted": encrypted, "publicAddresses": addresses, "outsideProxies": proxies, "drillDestinations": destinations,
-    }));
-    let settings = if input == json!({}) {
-        json!(network.settings)
-    } else {
-        client.call_quorate("ConfigureNetwork", input).await?
+    let change = admin::ConfigureNetwork {
+        encrypted,
+        public_addresses: addresses,
+        outside_proxies: proxies,
+        drill_destinations: destinations,
     };
-    show(output, &settings, |it: &admin::NetworkSettings| {
+    let settings = if change == admin::ConfigureNetwork::default() {
+        WithJson {
+            json: json!(network.settings),
+            value: network.settings,
+        }
+    } else {
+        client.request_json(&change).await?
+    };
+    show(output, &settings, |it| {
         let network = if it.encrypted {
             "encrypted with WireGuard"
         } else {
@@ -203,10 +210,10 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
         }
         NetworkCommand::Endpoints { service, cluster } => {
             let answer = client
-                .call_quorate(
-                    "ListEndpoints",
-                    json!({"cluster": cluster, "service": service}),
-                )
+                .request_json(&admin::ListEndpoints {
+                    cluster: Some(cluster.clone()),
+                    service: service.clone(),
+                })
                 .await?;
             show(client_args.output, &answer, endpoints_table)
         }
@@ -215,16 +222,10 @@ pub(crate) async fn run(command: NetworkCommand, client_args: &ClientArgs) -> Re
 
 /// Starts a check, and waits until every connected instance has reported. Returns the network and the check's round number.
 async fn check(client: &Client) -> Result<(WithJson<admin::Network>, u64), Failure> {
-    let admin::NetworkCheck { round } = client
-        .call_quorate("StartNetworkCheck", json!({}))
-        .await?
-        .typed()?;
+    let admin::NetworkCheck { round } = client.request(&admin::StartNetworkCheck).await?;
     let deadline = Instant::now() + CHECK_LIMIT;
     loop {
-        let network: WithJson<admin::Network> = client
-            .call_quorate("DescribeNetwork", json!({}))
-            .await?
-            .with_json()?;
+        let network = client.request_json(&admin::DescribeNetwork).await?;
         let is_awaited = |one: &admin::NetworkInstance| {
             one.subnet.is_some() && one.agent_connected && report_of(one, round).is_none()
         };

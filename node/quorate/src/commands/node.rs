@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate_client::Client;
-use quorate_responses::{WithJson, admin};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, admin};
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show, show_text, table, time};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The timeout of a membership change. It allows for an election and a leadership transfer.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,14 +56,16 @@ pub(crate) enum NodeCommand {
 pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     match command {
-        NodeCommand::Ls => show(client_args.output, &nodes(&client).await?.json, nodes_table),
-        NodeCommand::Join => invite(&client, client_args, json!({})).await,
-        NodeCommand::Replace { node } => {
-            invite(&client, client_args, json!({ "replaces": node })).await
-        }
+        NodeCommand::Ls => show(client_args.output, &nodes(&client).await?, nodes_table),
+        NodeCommand::Join => invite(&client, client_args, None).await,
+        NodeCommand::Replace { node } => invite(&client, client_args, Some(node)).await,
         NodeCommand::Promote { node, force } => {
-            let input = json!({ "nodeId": node, "force": force });
-            client.call_quorate("PromoteNode", input).await?;
+            let input = admin::PromoteNode(admin::NodeRequest {
+                node_id: node,
+                force,
+                ..Default::default()
+            });
+            client.request(&input).await?;
             // An unreachable node reports no role, but can still be a voter.
             let votes = |all: &admin::NodeList| {
                 let found = of(all, node);
@@ -73,8 +74,12 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
             until(&client, client_args, votes, format!("node {node} votes")).await
         }
         NodeCommand::Remove { node, force } => {
-            let input = json!({ "nodeId": node, "force": force });
-            client.call_quorate("RemoveNode", input).await?;
+            let input = admin::RemoveNode(admin::NodeRequest {
+                node_id: node,
+                force,
+                ..Default::default()
+            });
+            client.request(&input).await?;
             let is_gone = |all: &admin::NodeList| of(all, node).is_none();
             until(
                 &client,
@@ -89,8 +94,11 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
                 Some(node) => node,
                 None => most_current_follower(&nodes(&client).await?.value)?,
             };
-            let input = json!({ "nodeId": next });
-            client.call_quorate("TransferLeader", input).await?;
+            let input = admin::TransferLeader(admin::NodeRequest {
+                node_id: next,
+                ..Default::default()
+            });
+            client.request(&input).await?;
             let leads =
                 |all: &admin::NodeList| of(all, next).is_some_and(|one| one.has_role("LEADER"));
             until(&client, client_args, leads, format!("node {next} leads")).await
@@ -100,12 +108,7 @@ pub(crate) async fn run(command: NodeCommand, client_args: &ClientArgs) -> Resul
 
 /// Lists the nodes from the first endpoint that knows a leader, or else from the first that answers. A partitioned node knows no leader.
 pub(super) async fn nodes(client: &Client) -> Result<WithJson<admin::NodeList>, Failure> {
-    let list = async || {
-        client
-            .call_quorate("ListNodes", json!({}))
-            .await?
-            .with_json::<admin::NodeList>()
-    };
+    let list = async || client.request_json(&admin::ListNodes::default()).await;
     let first = list().await?;
     if first.leader().is_some() {
         return Ok(first);
@@ -124,8 +127,17 @@ pub(super) async fn nodes(client: &Client) -> Result<WithJson<admin::NodeList>, 
 }
 
 /// Prints the line that makes another machine a node.
-async fn invite(client: &Client, client_args: &ClientArgs, input: Value) -> Result<(), Failure> {
-    let invited = client.call_quorate("InviteNode", input).await?;
+async fn invite(
+    client: &Client,
+    client_args: &ClientArgs,
+    replaces: Option<u64>,
+) -> Result<(), Failure> {
+    let invited = client
+        .request_json(&admin::InviteNode(admin::NodeRequest {
+            replaces,
+            ..Default::default()
+        }))
+        .await?;
     show(client_args.output, &invited, invitation)
 }
 
@@ -247,6 +259,8 @@ fn health(issues: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use quorate_client::ClientConfig;
+    use serde_json::Value;
+    use serde_json::json;
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
     use super::*;

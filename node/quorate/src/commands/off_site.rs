@@ -5,17 +5,16 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::admin::OffSiteBackup;
-use quorate_services::volumes::destinations::PutRequest;
+use quorate_operations::admin;
+use quorate_operations::admin::OffSiteBackup;
 use quorate_services::volumes::off_site::DESTINATION;
-use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::volume::jobs::note;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, show_text};
-use crate::response::Typed as _;
+use crate::response::Requests;
 
 const SECRET_MAX_BYTES: u64 = 4096;
 const POLL: Duration = Duration::from_millis(500);
@@ -32,7 +31,11 @@ pub(crate) struct BucketArgs {
 
 impl BucketArgs {
     /// Reads the secret, if there is an access key.
-    pub(super) fn destination(&self, name: &str, url: &str) -> Result<PutRequest, Failure> {
+    pub(super) fn destination(
+        &self,
+        name: &str,
+        url: &str,
+    ) -> Result<admin::DestinationRequest, Failure> {
         if self.access_key.is_some() && io::stdin().is_terminal() {
             write!(io::stderr(), "Secret of the access key: ")?;
         }
@@ -47,7 +50,7 @@ impl BucketArgs {
                     .next("add --access-key ID, and give the secret on standard input"),
             );
         }
-        Ok(PutRequest {
+        Ok(admin::DestinationRequest {
             name: name.to_owned(),
             url: url.to_owned(),
             region: self.bucket_region.clone(),
@@ -57,17 +60,20 @@ impl BucketArgs {
     }
 }
 
-/// Asks a node to test the destination. Returns the request members for storing the destination, except its name.
-pub(super) async fn check(client: &Client, destination: PutRequest) -> Result<Value, Failure> {
-    let members = json!({"url": destination.url, "region": destination.region, "accessKeyId": destination.access_key_id, "secretAccessKey": destination.secret_access_key});
-    let mut input = members.clone();
-    input["name"] = destination.name.into();
-    if client.call_quorate("CheckBackupDestination", input).await?["mayDelete"] == false {
+/// Asks a node to test the destination.
+pub(super) async fn check(
+    client: &Client,
+    destination: &admin::DestinationRequest,
+) -> Result<(), Failure> {
+    let checked = client
+        .request(&admin::CheckBackupDestination(destination.clone()))
+        .await?;
+    if checked.may_delete == Some(false) {
         note(
             "This key may not delete. Backups work, but expired backups stay at the destination, so it keeps growing.",
         );
     }
-    Ok(members)
+    Ok(())
 }
 
 #[derive(Args, Debug)]
@@ -104,23 +110,31 @@ pub(super) async fn run(client: &Client, args: OffSiteArgs, output: Format) -> R
         || args.schedule.is_some()
         || args.keep_daily.is_some();
     if is_change {
-        let mut input = match &args.url {
-            Some(url) => check(client, args.bucket.destination(DESTINATION, url)?).await?,
-            None => json!({"accessKeyId": args.bucket.access_key}),
+        let mut change = admin::PutOffSiteBackup {
+            access_key_id: args.bucket.access_key.clone(),
+            schedule: args.schedule.clone(),
+            keep_daily: args.keep_daily,
+            ..Default::default()
         };
-        input["schedule"] = json!(args.schedule);
-        input["keepDaily"] = json!(args.keep_daily);
-        client.call_quorate("PutOffSiteBackup", input).await?;
+        if let Some(url) = &args.url {
+            let destination = args.bucket.destination(DESTINATION, url)?;
+            check(client, &destination).await?;
+            change.url = Some(destination.url);
+            change.region = destination.region;
+            change.access_key_id = destination.access_key_id;
+            change.secret_access_key = destination.secret_access_key;
+        }
+        client.request(&change).await?;
     }
     if args.now || args.verify {
         client
-            .call_quorate("StartOffSiteBackup", json!({"verify": args.verify}))
+            .request(&admin::StartOffSiteBackup {
+                verify: args.verify,
+            })
             .await?;
     }
     if args.off {
-        client
-            .call_quorate("DeleteOffSiteBackup", json!({}))
-            .await?;
+        client.request(&admin::DeleteOffSiteBackup).await?;
         note(
             "The schedule and the number of days are not remembered. Volumes without a schedule of their own are no longer backed up. See: quorate volume backups",
         );
@@ -157,12 +171,9 @@ async fn describe(client: &Client, waits: bool) -> Result<OffSiteBackup, Failure
     }
     let mut pending: Option<OffSiteBackup> = None;
     loop {
-        match client
-            .call_quorate("DescribeOffSiteBackup", json!({}))
-            .await
-        {
+        match client.request(&admin::DescribeOffSiteBackup).await {
             Err(error) if waits && error.is_passing() => {}
-            other => match other?.typed::<OffSiteBackup>()? {
+            other => match other? {
                 shown if waits && shown.in_progress => pending = Some(shown),
                 shown if pending.as_ref().is_some_and(|it| is_abandoned(it, &shown)) => {
                     let why = "the backup was abandoned, because the control plane was restored or the off-site backup was turned off";

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::{row, show, table};
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OidcCommand {
@@ -60,10 +60,9 @@ fn mapping(text: &str) -> Result<(String, String), String> {
 }
 
 pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Result<(), Failure> {
-    const CONFIGURE: &str = "ConfigureIdentityProvider";
-    let (operation, input) = match command {
+    let change = match command {
         OidcCommand::Issuer(args) => return super::task_access::issuer(&args, client_args).await,
-        OidcCommand::Ls => ("DescribeIdentityProviders", json!({})),
+        OidcCommand::Ls => None,
         OidcCommand::Keys {
             provider,
             file,
@@ -76,10 +75,12 @@ pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Resul
                 .map_err(|failure| {
                     failure.next("give the JSON document at the provider's jwks_uri")
                 })?;
-            (
-                CONFIGURE,
-                json!({"provider": provider, "keys": keys, "removeKeys": remove}),
-            )
+            Some(admin::ConfigureIdentityProvider {
+                provider,
+                keys: keys.map(serde_json::Value::Object),
+                remove_keys: remove,
+                ..Default::default()
+            })
         }
         OidcCommand::SignIn {
             provider,
@@ -97,18 +98,30 @@ pub(crate) async fn run(command: OidcCommand, client_args: &ClientArgs) -> Resul
                 })
             };
             let secret = client_secret_file.map(read).transpose()?;
-            let settings = client_id.map(|id| json!({"clientId": id, "clientSecret": secret.as_deref().map(str::trim), "claim": claim, "roles": role, "scopes": scopes}));
-            (
-                CONFIGURE,
-                json!({"provider": provider, "signIn": settings, "removeSignIn": remove}),
-            )
+            let settings = client_id.map(|id| admin::SignInRequest {
+                client_id: id,
+                client_secret: secret.as_deref().map(str::trim).map(str::to_owned),
+                claim: claim.clone(),
+                roles: role.clone(),
+                scopes: scopes.clone(),
+            });
+            Some(admin::ConfigureIdentityProvider {
+                provider,
+                sign_in: settings,
+                remove_sign_in: remove,
+                ..Default::default()
+            })
         }
     };
-    let answer = client_args
-        .access
-        .client()?
-        .call_quorate(operation, input)
-        .await?;
+    let client = client_args.access.client()?;
+    let answer = match change {
+        Some(change) => client.request_json(&change).await?,
+        None => {
+            client
+                .request_json(&admin::DescribeIdentityProviders)
+                .await?
+        }
+    };
     show(client_args.output, &answer, providers_table)
 }
 

@@ -1,12 +1,13 @@
 //! Stops a command before it writes to a repository or a secret that an unintended cluster owns.
 
 use quorate_client::Client;
-use quorate_responses::admin::AccessVerdict;
-use serde_json::{Value, json};
+use quorate_operations::Request as _;
+use quorate_operations::admin::AccessVerdict;
+use quorate_operations::{admin, ecr, secrets};
 
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The cluster for which data is meant.
 #[derive(Clone, Copy)]
@@ -19,14 +20,20 @@ pub(crate) enum Intended<'a> {
 
 impl Intended<'_> {
     pub(crate) async fn check_repository(self, client: &Client, name: &str) -> Result<(), Failure> {
-        let call =
-            json!({"service": "ecr", "operation": "PutImage", "input": {"repositoryName": name}});
-        self.check(&describe(client, call).await?, "repository", name)
+        self.check(&client.request(&may_push(name)).await?, "repository", name)
     }
 
     pub(crate) async fn check_secret(self, client: &Client, name: &str) -> Result<(), Failure> {
-        let call = json!({"service": "secretsmanager", "operation": "PutSecretValue", "input": {"SecretId": name}});
-        self.check(&describe(client, call).await?, "secret", name)
+        let call = secrets::PutSecretValue {
+            secret_id: name.to_owned(),
+            ..Default::default()
+        }
+        .to_call();
+        self.check(
+            &client.request(&admin::DescribeAccess::of(call)).await?,
+            "secret",
+            name,
+        )
     }
 
     fn check(self, verdict: &AccessVerdict, kind: &str, name: &str) -> Result<(), Failure> {
@@ -45,26 +52,30 @@ impl Intended<'_> {
         let what =
             format!("the {kind} {name} belongs to the cluster {owner}, whose keys can read it");
         if !verdict.allowed {
-            return Err(Failure::new(Exit::NotAuthorised, what).next("choose another name"));
+            return Err(Failure::new(Exit::NotAuthorised, what)
+                .denied(crate::failure::Denial::OtherOwner)
+                .next("choose another name"));
         }
         let flag = match self {
             Self::Cluster(_) => "--cluster",
             Self::Owner(_) => "--owner",
         };
-        Err(Failure::new(Exit::Failed, what).next(format!(
-            "choose another name, or use {flag} {owner} if you mean that cluster"
-        )))
+        Err(Failure::new(Exit::Failed, what)
+            .denied(crate::failure::Denial::OtherOwner)
+            .next(format!(
+                "choose another name, or use {flag} {owner} if you mean that cluster"
+            )))
     }
 }
 
-async fn describe(client: &Client, call: Value) -> Result<AccessVerdict, Failure> {
-    match client.call_quorate("DescribeAccess", call).await {
-        // A release without this operation has no owners.
-        Err(error) if error.code() == Some("UnknownOperationException") => {
-            Ok(AccessVerdict::default())
+/// Asks whether the caller may push to a repository.
+pub(crate) fn may_push(repository: &str) -> admin::DescribeAccess {
+    admin::DescribeAccess::of(
+        ecr::PutImage {
+            repository_name: repository.to_owned(),
         }
-        answer => Ok(answer?.typed()?),
-    }
+        .to_call(),
+    )
 }
 
 #[cfg(test)]

@@ -3,15 +3,14 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use quorate_presentation::definition::registrable;
-use quorate_responses::{WithJson, admin};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, admin};
+use serde_json::Value;
 
 use super::{ClientArgs, pair};
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::{row, short, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 pub(crate) const EXIT_CODES: &str = "Exit codes: 0 if all tasks fit, 1 if some would not fit or the preview could not simulate the change to its end. `quorate help` lists the other codes.";
 
@@ -98,44 +97,60 @@ pub(crate) async fn run(mut command: PlanCommand, client_args: &ClientArgs) -> R
             .await?;
     }
     let body = plan_request(&command)?;
-    let answer: WithJson<admin::Plan> = client
-        .call_quorate("DescribePlan", body)
-        .await?
-        .with_json()?;
+    let answer: WithJson<admin::Plan> = client.request_json(&body).await?;
     show_text(client_args.output, &answer, &plan(&answer))?;
     verdict(&answer).map_or(Ok(()), Err)
 }
 
 /// Builds the DescribePlan request.
-fn plan_request(command: &PlanCommand) -> Result<Value, Failure> {
+fn plan_request(command: &PlanCommand) -> Result<admin::DescribePlan, Failure> {
     Ok(match command {
-        PlanCommand::Drain(args) => json!({
-            "cluster": args.within.cluster, "drain": {"containerInstances": args.instances},
-        }),
-        PlanCommand::Scale(args) => json!({
-            "cluster": args.within.cluster, "scale": {"service": args.service, "desiredCount": args.count},
-        }),
-        PlanCommand::Lose(args) => json!({
-            "cluster": args.within.cluster, "lose": {"attribute": args.what.0, "value": args.what.1},
-        }),
-        PlanCommand::Deploy(args) => json!({
-            "cluster": args.within.cluster,
-            "deploy": {"service": args.service, "taskDefinition": definition(&args.file)?},
-        }),
-        PlanCommand::Rebalance(args) => json!({
-            "cluster": args.within.cluster, "rebalance": {"service": args.service},
-        }),
+        PlanCommand::Drain(args) => admin::DescribePlan {
+            cluster: Some(args.within.cluster.clone()),
+            drain: Some(admin::PlannedDrain {
+                container_instances: args.instances.clone(),
+            }),
+            ..Default::default()
+        },
+        PlanCommand::Scale(args) => admin::DescribePlan {
+            cluster: Some(args.within.cluster.clone()),
+            scale: Some(admin::PlannedScale {
+                service: args.service.clone(),
+                desired_count: args.count.into(),
+            }),
+            ..Default::default()
+        },
+        PlanCommand::Lose(args) => admin::DescribePlan {
+            cluster: Some(args.within.cluster.clone()),
+            lose: Some(admin::PlannedLoss {
+                attribute: args.what.0.clone(),
+                value: args.what.1.clone(),
+            }),
+            ..Default::default()
+        },
+        PlanCommand::Deploy(args) => admin::DescribePlan {
+            cluster: Some(args.within.cluster.clone()),
+            deploy: Some(admin::PlannedDeployment {
+                service: args.service.clone(),
+                task_definition: definition(&args.file)?,
+            }),
+            ..Default::default()
+        },
+        PlanCommand::Rebalance(args) => admin::DescribePlan {
+            cluster: Some(args.within.cluster.clone()),
+            rebalance: Some(admin::PlannedRebalance {
+                service: args.service.clone(),
+            }),
+            ..Default::default()
+        },
     })
 }
 
-/// Reads a task definition. An invalid file gives exit code 1, for compatibility with the first release.
+/// Reads a task definition. An invalid file gives exit code 1, as a definition that the cluster refuses does.
 fn definition(file: &Path) -> Result<Value, Failure> {
-    let read = || {
-        let given = registrable(input_file::object(file)?);
-        input_file::check_members(file, "RegisterTaskDefinition", &given)?;
-        Ok(Value::Object(given))
-    };
-    read().map_err(|failure: Failure| failure.coded(Exit::Failed as u8))
+    input_file::definition(file)
+        .map(Value::Object)
+        .map_err(|failure: Failure| failure.coded(Exit::Failed as u8))
 }
 
 /// Renders the moves in order, the services' final counts, the tasks that would not fit, and the tasks left on drained instances.
@@ -268,6 +283,7 @@ fn verdict(answer: &admin::Plan) -> Option<Failure> {
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use serde_json::json;
 
     use super::*;
     use crate::response::example;

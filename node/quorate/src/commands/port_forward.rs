@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use quorate_client::{Client, SessionEvent};
-use quorate_responses::ecs;
-use serde_json::json;
+use quorate_operations::{admin, ecs};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -15,7 +14,7 @@ use tokio::task::JoinSet;
 use super::logs::warn;
 use crate::failure::{Exit, Failure};
 use crate::render::{print, short};
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::target::TargetArgs;
 
 const READ_BYTES: usize = 32 << 10;
@@ -112,7 +111,15 @@ impl Forwarder {
 
     async fn token(&self, task: &str, port: u16) -> Result<ecs::ExecuteCommandResponse, Failure> {
         let target = &self.args.target;
-        Ok(self.client.call_quorate("ForwardPort", json!({"cluster": target.cluster, "task": task, "container": target.container, "port": port})).await?.typed()?)
+        Ok(self
+            .client
+            .request(&admin::ForwardPort {
+                cluster: Some(target.cluster.clone()),
+                task: task.to_owned(),
+                container: target.container.clone(),
+                port,
+            })
+            .await?)
     }
 
     /// Forwards one connection. If a service's task has stopped, another task of the service is used.

@@ -1,12 +1,12 @@
 //! `quorate quota`: the limits on what can be stored.
 
 use clap::Subcommand;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, show, table};
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum QuotaCommand {
@@ -27,16 +27,23 @@ pub(crate) enum QuotaCommand {
 }
 
 pub(crate) async fn run(command: QuotaCommand, client_args: &ClientArgs) -> Result<(), Failure> {
-    let (operation, input) = match command {
-        QuotaCommand::Ls => ("DescribeQuotas", json!({})),
-        QuotaCommand::Set { name, value } => ("SetQuota", json!({"name": name, "value": value})),
-        QuotaCommand::Reset { name } => ("SetQuota", json!({"name": name})),
+    let client = client_args.access.client()?;
+    let answer = match command {
+        QuotaCommand::Ls => client.request_json(&admin::DescribeQuotas).await?,
+        QuotaCommand::Set { name, value } => {
+            client
+                .request_json(&admin::SetQuota {
+                    name,
+                    value: Some(value),
+                })
+                .await?
+        }
+        QuotaCommand::Reset { name } => {
+            client
+                .request_json(&admin::SetQuota { name, value: None })
+                .await?
+        }
     };
-    let answer = client_args
-        .access
-        .client()?
-        .call_quorate(operation, input)
-        .await?;
     show(client_args.output, &answer, |answer: &admin::QuotaList| {
         let row = |it: &admin::Quota| row![it.name, it.used, it.value, it.default, it.counts];
         table(

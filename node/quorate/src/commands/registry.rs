@@ -9,15 +9,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use quorate_client::Client;
+use quorate_operations::{admin, ecr};
 use quorate_presentation::bytes;
-use quorate_responses::{admin, ecr};
 use quorate_services::ecr::names::is_host;
 use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{show, show_text};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegistryCommand {
@@ -48,7 +48,7 @@ pub(crate) enum RegistryCommand {
 
 pub(crate) async fn run(command: RegistryCommand, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let (operation, input) = match command {
+    let store = match command {
         RegistryCommand::Login { certs_dir } => {
             let host = login(&client, &certs_dir).await?;
             return show_text(
@@ -63,10 +63,7 @@ pub(crate) async fn run(command: RegistryCommand, client_args: &ClientArgs) -> R
             let mut total = admin::CollectedLayers::default();
             while let admin::CollectedLayers {
                 layer_count: count @ 1..,
-            } = client
-                .call_quorate("CollectLayers", json!({}))
-                .await?
-                .typed()?
+            } = client.request(&admin::CollectLayers).await?
             {
                 total.layer_count += count;
             }
@@ -79,21 +76,22 @@ pub(crate) async fn run(command: RegistryCommand, client_args: &ClientArgs) -> R
                 ),
             );
         }
-        RegistryCommand::Status => ("DescribeImageStore", json!({})),
+        RegistryCommand::Status => client.request_json(&admin::DescribeImageStore).await?,
         RegistryCommand::Configure {
             host,
             alias,
             remove_alias,
-        } => (
-            "ConfigureRegistry",
-            json!({"host": host, "addAliases": alias, "removeAliases": remove_alias}),
-        ),
+        } => {
+            client
+                .request_json(&admin::ConfigureRegistry {
+                    host,
+                    add_aliases: alias,
+                    remove_aliases: remove_alias,
+                })
+                .await?
+        }
     };
-    show(
-        client_args.output,
-        &client.call_quorate(operation, input).await?,
-        status,
-    )
+    show(client_args.output, &store, status)
 }
 
 fn status(it: &admin::ImageStore) -> String {
@@ -123,9 +121,8 @@ fn status(it: &admin::ImageStore) -> String {
 
 pub(super) async fn authorization(client: &Client) -> Result<ecr::AuthorizationData, Failure> {
     let mut response: ecr::GetAuthorizationTokenResponse = client
-        .call_service("ecr", "GetAuthorizationToken", json!({}))
-        .await?
-        .typed()?;
+        .request(&ecr::GetAuthorizationToken::default())
+        .await?;
     Ok(response.authorization_data.pop().unwrap_or_default())
 }
 

@@ -14,7 +14,7 @@ use quorate_services::keychain::{KeyFileError, Keychain, write_secret};
 use quorate_services::records::Changes;
 use serde_json::{Map, Value, json};
 
-use super::backup::metadata_json;
+use super::backup::Summary;
 use super::backup_blobs::{self, Copied};
 use super::backup_source::{Source, SourceArgs};
 use super::setup::Setup;
@@ -88,10 +88,12 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
         next.extend((!args.drill).then_some(STALE_COUNTS));
     }
     let effects = if args.drill { DRILL_EFFECTS } else { EFFECTS };
-    let mut summary = metadata_json(&restored.about, &restored.digest.to_string());
-    summary["restored"] = json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address});
+    let mut summary = Summary::of(&restored.about, &restored.digest.to_string());
+    summary.restored = Some(
+        json!({"clusterId": restored.cluster_id, "nodeId": restored.node.node.0, "peerAddress": restored.node.peer_address}),
+    );
     if quorate_blobstore::records(&restored.state).next().is_some() {
-        summary["blobs"] = json!(copied);
+        summary.blobs = Some(copied.clone());
     }
     if !copied.missing_volume_backups.is_empty() {
         next.insert_str(0, "The missing volume backups cannot be restored. Back those volumes up again, or copy their blobs into the node's blob-dir.\n");
@@ -99,9 +101,10 @@ pub(crate) async fn run(args: &RestoreArgs, output: Format) -> Result<(), Failur
     if !copied.missing_images.is_empty() {
         next.insert_str(0, "The missing images cannot be pulled. Push them again, or copy their blobs into the node's blob-dir.\n");
     }
-    let saved_at = summary["savedAt"].as_str().unwrap_or("an unknown time");
+    let saved_at = summary.saved_at.as_deref().unwrap_or("an unknown time");
     let blobs = summary
-        .get("blobs")
+        .blobs
+        .as_ref()
         .map(|it| outline(&json!({"blobs": it})))
         .unwrap_or_default();
     let text = format!(
@@ -176,9 +179,13 @@ async fn restore_to(
     }) = &source
     {
         keychain.select(&loaded.0.key_file);
-        destination
-            .store(&loaded.1, keychain, &mut changes)
-            .map_err(|why| not_restored(Exit::Usage).because(why.message().to_owned()))?;
+        quorate_services::volumes::destinations::store(
+            destination,
+            &loaded.1,
+            keychain,
+            &mut changes,
+        )
+        .map_err(|why| not_restored(Exit::Usage).because(why.message().to_owned()))?;
     }
     let restored = restore_state(
         loaded,

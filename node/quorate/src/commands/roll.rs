@@ -4,17 +4,16 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use quorate_agent::Span;
 use quorate_client::Client;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
+use quorate_resources::span::Span;
 use tokio::time::sleep;
 
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::render::{Format, print, row, short, show_text};
-use crate::response::Typed;
+use crate::response::Requests;
 
 const POLL: Duration = Duration::from_millis(500);
 
@@ -57,29 +56,40 @@ pub(crate) struct RollArgs {
 }
 
 pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Result<(), Failure> {
-    let cluster = json!({"cluster": args.cluster});
-    let (operation, body) = match &args.hook {
+    let cluster = admin::RollRequest {
+        cluster: Some(args.cluster.clone()),
+    };
+    let describe = admin::DescribeInstanceRoll(cluster.clone());
+    let mut answer = match &args.hook {
         Some(hook) => {
             let instances = Kind::Instance
                 .complete(client, &args.cluster, &args.instances)
                 .await?;
             let timeout_s = args.timeout.map(|span| span.duration().as_secs());
-            (
-                "StartInstanceRoll",
-                json!({"cluster": args.cluster, "hook": hook, "moveVolumes": args.move_volumes, "atOnce": args.at_once, "timeoutSeconds": timeout_s, "containerInstances": instances}),
-            )
+            client
+                .request_json(&admin::StartInstanceRoll {
+                    cluster: Some(args.cluster.clone()),
+                    hook: hook.clone(),
+                    move_volumes: args.move_volumes,
+                    at_once: args.at_once.map(|number| number as usize),
+                    timeout_seconds: timeout_s,
+                    container_instances: instances.clone(),
+                })
+                .await?
         }
-        None if args.resume => ("ResumeInstanceRoll", cluster.clone()),
-        None if args.stop => ("StopInstanceRoll", cluster.clone()),
-        None => ("DescribeInstanceRoll", cluster.clone()),
+        None if args.resume => {
+            client
+                .request_json(&admin::ResumeInstanceRoll(cluster))
+                .await?
+        }
+        None if args.stop => {
+            client
+                .request_json(&admin::StopInstanceRoll(cluster))
+                .await?
+        }
+        None => client.request_json(&describe).await?,
     };
-    let (mut answer, mut last) = (
-        client
-            .call_quorate(operation, body)
-            .await?
-            .with_json::<admin::OneRoll>()?,
-        String::new(),
-    );
+    let mut last = String::new();
     loop {
         let line = progress(&answer.roll);
         if output == Format::Table && line != last {
@@ -90,12 +100,9 @@ pub(crate) async fn run(client: &Client, args: &RollArgs, output: Format) -> Res
             break;
         }
         sleep(POLL).await;
-        match client
-            .call_quorate("DescribeInstanceRoll", cluster.clone())
-            .await
-        {
+        match client.request_json(&describe).await {
             Err(error) if error.is_passing() => {}
-            other => answer = other?.with_json()?,
+            other => answer = other?,
         }
     }
     let roll = &answer.roll;

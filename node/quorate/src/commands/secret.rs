@@ -4,14 +4,15 @@ use std::io::{self, IsTerminal as _, Read};
 
 use clap::Subcommand;
 use quorate_client::{Client, ClientError, client_token};
-use quorate_responses::{WithJson, secrets};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, secrets};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
+use crate::render::show_text;
 use crate::render::{row, show, table, time};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// Secrets Manager's limit.
 const VALUE_MAX_BYTES: u64 = 65_536;
@@ -57,20 +58,27 @@ pub(crate) async fn run(command: SecretCommand, client_args: &ClientArgs) -> Res
                 .check_secret(&client, &name)
                 .await?;
             let answer = set(&client, &name, &value).await?;
-            show(
+            show(client_args.output, &answer, |answer| {
+                format!("{}\n", answer.arn)
+            })
+        }
+        SecretCommand::Ls => {
+            let secret_list = client.all_pages(secrets::ListSecrets::default()).await?;
+            show_text(
                 client_args.output,
-                &answer,
-                |answer: &secrets::GetSecretValueResponse| format!("{}\n", answer.arn),
+                &json!({"SecretList": secret_list}),
+                &secrets_table(&secrets::ListSecretsResponse {
+                    secret_list,
+                    next_token: None,
+                }),
             )
         }
-        SecretCommand::Ls => show(
-            client_args.output,
-            &json!({ "SecretList": all(&client).await? }),
-            secrets_table,
-        ),
         SecretCommand::Rm { name, force } => {
-            let body = json!({"SecretId": name, "ForceDeleteWithoutRecovery": force});
-            let answer = client.call_secrets_manager("DeleteSecret", body).await?;
+            let body = secrets::DeleteSecret {
+                secret_id: name.clone(),
+                force_delete_without_recovery: force,
+            };
+            let answer = client.request_json(&body).await?;
             show(
                 client_args.output,
                 &answer,
@@ -101,39 +109,84 @@ fn read_value(input: impl Read) -> Result<String, Failure> {
     }
 }
 
-async fn set(client: &Client, name: &str, value: &str) -> Result<Value, ClientError> {
-    let body =
-        |id: &str| json!({id: name, "SecretString": value, "ClientRequestToken": client_token()});
-    let put = || client.call_secrets_manager("PutSecretValue", body("SecretId"));
-    match put().await {
+/// One version of a secret.
+pub(crate) struct Version {
+    arn: String,
+    id: String,
+}
+
+impl Version {
+    pub(crate) fn of(stored: secrets::GetSecretValueResponse) -> Self {
+        Self {
+            arn: stored.arn,
+            id: stored.version_id,
+        }
+    }
+
+    /// The `valueFrom` that names this version.
+    pub(crate) fn reference(&self) -> String {
+        format!("{}:::{}", self.arn, self.id)
+    }
+}
+
+pub(crate) async fn create(
+    client: &Client,
+    name: &str,
+    value: &str,
+    tags: Vec<secrets::Tag>,
+) -> Result<WithJson<Version>, ClientError> {
+    let request = secrets::CreateSecret {
+        name: name.to_owned(),
+        secret_string: value.to_owned(),
+        client_request_token: client_token(),
+        tags: tags.clone(),
+    };
+    let WithJson { json, value } = client.request_json(&request).await?;
+    Ok(WithJson {
+        json,
+        value: Version {
+            arn: value.arn,
+            id: value.version_id,
+        },
+    })
+}
+
+/// Gives an existing secret a new value.
+pub(crate) async fn put(
+    client: &Client,
+    name: &str,
+    value: &str,
+) -> Result<WithJson<Version>, ClientError> {
+    let request = secrets::PutSecretValue {
+        secret_id: name.to_owned(),
+        secret_string: value.to_owned(),
+        client_request_token: client_token(),
+    };
+    let WithJson { json, value } = client.request_json(&request).await?;
+    Ok(WithJson {
+        json,
+        value: Version {
+            arn: value.arn,
+            id: value.version_id,
+        },
+    })
+}
+
+async fn set(client: &Client, name: &str, value: &str) -> Result<WithJson<Version>, ClientError> {
+    match put(client, name, value).await {
         Err(ClientError::Exception { code, .. }) if code == "ResourceNotFoundException" => {
-            client
-                .call_secrets_manager("CreateSecret", body("Name"))
-                .await
+            create(client, name, value, Vec::new()).await
         }
         // The secret is scheduled for deletion.
         Err(ClientError::Exception { code, .. }) if code == "InvalidRequestException" => {
             client
-                .call_secrets_manager("RestoreSecret", json!({ "SecretId": name }))
+                .request(&secrets::RestoreSecret {
+                    secret_id: name.to_owned(),
+                })
                 .await?;
-            put().await
+            put(client, name, value).await
         }
         answer => answer,
-    }
-}
-
-async fn all(client: &Client) -> Result<Vec<WithJson<secrets::SecretListEntry>>, ClientError> {
-    let (mut secrets, mut body) = (Vec::new(), json!({}));
-    loop {
-        let page: secrets::ListSecretsResponse = client
-            .call_secrets_manager("ListSecrets", body)
-            .await?
-            .typed()?;
-        secrets.extend(page.secret_list);
-        match page.next_token {
-            Some(token) => body = json!({ "NextToken": token }),
-            None => return Ok(secrets),
-        }
     }
 }
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::{WithJson, admin};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, admin};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show, show_text, table, time, yes_or_no};
-use crate::response::Typed;
+use crate::response::Requests;
 
 const NODES_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
@@ -61,8 +61,8 @@ pub(crate) async fn run_ca(command: CaCommand, client_args: &ClientArgs) -> Resu
 }
 
 async fn rotate_ca(client: &Client) -> Result<(), Failure> {
-    for step in ["begin", "finish"] {
-        change(client, "RotateCertificateAuthority", json!({"step": step})).await?;
+    for step in [admin::RotationStep::Begin, admin::RotationStep::Finish] {
+        change(client, &admin::RotateCertificateAuthority { step }).await?;
     }
     Ok(())
 }
@@ -72,8 +72,7 @@ pub(crate) async fn run_key_file(
     client_args: &ClientArgs,
 ) -> Result<(), Failure> {
     let client = client_args.access.client()?;
-    let distribute =
-        |adds_key| client.call_quorate("DistributeKeyFile", json!({"addsKey": adds_key}));
+    let distribute = async |adds_key| client.request(&admin::DistributeKeyFile { adds_key }).await;
     // Finish an interrupted CA rotation first. The old key file can decrypt that rotation's key, so the CA is rotated again below.
     if describe(&client).await?.certificate_authority.is_rotating {
         rotate_ca(&client).await?;
@@ -81,11 +80,17 @@ pub(crate) async fn run_key_file(
     let new = distribute(true).await?;
     // Distribute again, in case a node has joined meanwhile.
     distribute(false).await?;
-    change(&client, "UseKey", new).await?;
+    change(
+        &client,
+        &admin::UseKey {
+            fingerprint: new.fingerprint,
+        },
+    )
+    .await?;
     rotate_ca(&client).await?;
     show(
         client_args.output,
-        &describe(&client).await?.json,
+        &describe(&client).await?,
         |security: &admin::Security| {
             format!(
                 "Secrets, access keys and encrypted backups are now written with the key {}, and the CA is {}. Sessions and unused join tokens have ended.\n\
@@ -132,10 +137,10 @@ pub(crate) async fn run_secure(args: &SecureArgs, client_args: &ClientArgs) -> R
             .next("start and upgrade every node, and give all the same key file"));
     }
     client
-        .call_quorate(
-            "SecureCluster",
-            json!({"confirm": true, "force": args.force}),
-        )
+        .request(&admin::SecureCluster {
+            confirm: true,
+            force: args.force,
+        })
         .await?;
     json["isClosed"] = true.into();
     show_text(
@@ -165,20 +170,19 @@ pub(crate) fn warnings(security: Option<&admin::Security>, nodes: &admin::NodeLi
 }
 
 pub(crate) async fn describe(client: &Client) -> Result<WithJson<admin::Security>, Failure> {
-    Ok(client
-        .call_quorate("DescribeSecurity", json!({}))
-        .await?
-        .with_json()?)
+    Ok(client.request_json(&admin::DescribeSecurity).await?)
 }
 
 async fn nodes(client: &Client) -> Result<admin::NodeList, Failure> {
-    Ok(client.call_quorate("ListNodes", json!({})).await?.typed()?)
+    Ok(client.request(&admin::ListNodes::default()).await?)
 }
 
 /// Makes a change, and waits until every node has it on disk.
-async fn change(client: &Client, operation: &str, input: Value) -> Result<(), Failure> {
-    let admin::SecurityRevision { revision } =
-        client.call_quorate(operation, input).await?.typed()?;
+async fn change(
+    client: &Client,
+    request: &impl quorate_operations::Request<Response = admin::SecurityRevision>,
+) -> Result<(), Failure> {
+    let admin::SecurityRevision { revision } = client.request(request).await?;
     let deadline = Instant::now() + NODES_TIMEOUT;
     loop {
         let nodes = nodes(client).await?;

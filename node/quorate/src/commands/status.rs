@@ -1,12 +1,12 @@
 //! `quorate status`: what needs attention, then nodes and clusters.
 
-use quorate_responses::admin;
-use serde_json::{Value, json};
+use quorate_operations::admin;
+use serde_json::json;
 
 use super::{ClientArgs, cluster, node, security};
 use crate::failure::{Exit, Failure};
 use crate::render::{row, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The most attention items that the table shows. JSON output has more.
 const ITEMS_SHOWN: usize = 50;
@@ -26,10 +26,7 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
     let clusters = cluster::describe_all(&client).await?.value.clusters;
     // A key may lack the right.
     let security = security::describe(&client).await.ok();
-    let attention = client
-        .call_quorate("DescribeAttention", json!({}))
-        .await
-        .and_then(Value::with_json::<admin::Attention>);
+    let attention = client.request_json(&admin::DescribeAttention).await;
     let first = match &attention {
         Ok(attention) => attention_table(attention),
         Err(error) => format!("What needs attention is not known: {error}\n"),
@@ -129,7 +126,9 @@ mod tests {
         let failed = json!({"severity": "error", "kind": "service", "name": "web", "status": "Deployment failed"});
         let volumes = (0..18).map(|it| json!({"severity": "warning", "kind": "volume", "name": format!("data{it}"), "status": "No backup"}));
         let items = Vec::from_iter([failed].into_iter().chain(volumes));
-        let text = attention_table(&json!({"items": items, "total": 19}).typed().unwrap());
+        let text = attention_table(&crate::response::example(
+            json!({"items": items, "total": 19}),
+        ));
         let lines = Vec::from_iter(text.lines());
         assert!(
             lines.len() == 5

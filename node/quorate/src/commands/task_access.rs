@@ -4,13 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services::task_access::{DISCOVERY_PATH, KEYS_PATH};
-use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::show;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct IssuerArgs {
@@ -36,26 +36,25 @@ pub(crate) struct EndpointsArgs {
 }
 
 /// Changes the settings if there is an `input`, and returns them.
-async fn call(client_args: &ClientArgs, input: Option<Value>) -> Result<Value, Failure> {
-    let operation = if input.is_some() {
-        "ConfigureTaskAccess"
-    } else {
-        "DescribeTaskAccess"
-    };
+async fn call(
+    client_args: &ClientArgs,
+    input: Option<admin::ConfigureTaskAccess>,
+) -> Result<quorate_operations::WithJson<admin::TaskAccess>, Failure> {
     let client = client_args.access.client()?;
-    Ok(client
-        .call_quorate(operation, input.unwrap_or_else(|| json!({})))
-        .await?)
+    Ok(match input {
+        Some(change) => client.request_json(&change).await?,
+        None => client.request_json(&admin::DescribeTaskAccess).await?,
+    })
 }
 
 pub(crate) async fn endpoints(
     args: &EndpointsArgs,
     client_args: &ClientArgs,
 ) -> Result<(), Failure> {
-    let input = args
-        .setting
-        .as_ref()
-        .map(|it| json!({"endpoints": it == "on"}));
+    let input = args.setting.as_ref().map(|it| admin::ConfigureTaskAccess {
+        endpoints: Some(it == "on"),
+        ..Default::default()
+    });
     let answer = call(client_args, input).await?;
     show(client_args.output, &answer, |it: &admin::TaskAccess| {
         let state = if it.endpoints { "get" } else { "do not get" };
@@ -65,9 +64,12 @@ pub(crate) async fn endpoints(
 
 pub(crate) async fn issuer(args: &IssuerArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let is_change = args.url.is_some() || args.rotate_key || args.off;
-    let input = is_change.then(
-        || json!({"issuerUrl": args.url, "rotateKey": args.rotate_key, "removeIssuer": args.off}),
-    );
+    let input = is_change.then(|| admin::ConfigureTaskAccess {
+        issuer_url: args.url.clone(),
+        rotate_key: args.rotate_key,
+        remove_issuer: args.off,
+        ..Default::default()
+    });
     if is_change && let Some(directory) = &args.export {
         check_writable(directory)?;
     }
@@ -108,7 +110,7 @@ fn check_writable(directory: &Path) -> Result<(), Failure> {
         })
 }
 
-fn export(answer: &Value, directory: &Path) -> Result<(), Failure> {
+fn export(answer: &admin::TaskAccess, directory: &Path) -> Result<(), Failure> {
     let off = || {
         Failure::new(
             Exit::Usage,
@@ -116,14 +118,11 @@ fn export(answer: &Value, directory: &Path) -> Result<(), Failure> {
         )
         .next("add --url URL")
     };
-    for (name, document) in [(DISCOVERY_PATH, "discovery"), (KEYS_PATH, "keySet")] {
-        let text = format!(
-            "{:#}\n",
-            answer
-                .get(document)
-                .filter(|it| it.is_object())
-                .ok_or_else(off)?
-        );
+    for (name, document) in [
+        (DISCOVERY_PATH, &answer.discovery),
+        (KEYS_PATH, &answer.key_set),
+    ] {
+        let text = format!("{:#}\n", document.as_ref().ok_or_else(off)?);
         let path = directory.join(name.trim_start_matches('/'));
         fs::create_dir_all(path.parent().unwrap_or(directory))
             .and_then(|()| fs::write(&path, text))

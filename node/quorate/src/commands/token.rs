@@ -1,14 +1,14 @@
 //! `quorate token`: the tokens with which machines join.
 
 use clap::{Subcommand, ValueEnum};
-use quorate_responses::admin;
-use quorate_server::config::Span;
+use quorate_operations::admin;
+use quorate_resources::span::Span;
 use serde::Serialize;
-use serde_json::json;
 
 use super::ClientArgs;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 use crate::render::{row, show, table, time};
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
@@ -64,21 +64,25 @@ pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Resu
             ingress,
             site,
         } => {
-            let input = json!({"role": role, "cluster": cluster, "replaces": replaces, "ttlSeconds": ttl.duration().as_secs(), "uses": uses, "ingress": ingress.then_some(true), "site": site});
-            let created = client.call_quorate("CreateJoinToken", input).await?;
-            if site.is_some() && created["site"].is_null() {
-                client
-                    .call_quorate("RevokeJoinToken", json!({"tokenId": created["tokenId"]}))
-                    .await?;
-                return Err(
-                    Failure::new(Exit::Failed, "the nodes do not support --site")
-                        .next("upgrade the nodes"),
-                );
-            }
+            let input = admin::CreateJoinToken {
+                role: match role {
+                    Role::Agent => "agent",
+                    Role::Node => "node",
+                }
+                .to_owned(),
+                cluster: cluster.clone(),
+                replaces,
+                ttl_seconds: Some(ttl.duration().as_secs()),
+                uses: Some(uses),
+                ingress: ingress.then_some(true),
+                site: site.clone(),
+            };
+            let created = client.request_json(&input).await?;
+
             show(output, &created, join_line)
         }
         TokenCommand::Ls => {
-            let listed = client.call_quorate("ListJoinTokens", json!({})).await?;
+            let listed = client.request_json(&admin::ListJoinTokens).await?;
             show(output, &listed, |all: &admin::JoinTokenList| {
                 tokens_table(&all.tokens)
             })
@@ -88,7 +92,9 @@ pub(crate) async fn run(command: TokenCommand, client_args: &ClientArgs) -> Resu
                 .parse::<quorate_pki::JoinToken>()
                 .map_or(token, |whole| whole.id);
             let revoked = client
-                .call_quorate("RevokeJoinToken", json!({"tokenId": id}))
+                .request_json(&admin::RevokeJoinToken {
+                    token_id: id.clone(),
+                })
                 .await?;
             show(output, &revoked, |one| {
                 tokens_table(std::slice::from_ref(one))

@@ -5,13 +5,12 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use quorate_responses::{admin, ecs};
-use serde_json::json;
+use quorate_operations::{admin, ecs};
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{Format, print_over, show, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 const REFRESH: Duration = Duration::from_secs(2);
 /// Rows of each table when all three are shown.
@@ -44,13 +43,9 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
     let (client, mut shown_lines) = (client_args.access.client()?, 0);
     let service = match &args.service {
         Some(name) => {
-            let mut found: ecs::DescribeServicesResponse = client
-                .call(
-                    "DescribeServices",
-                    json!({"cluster": args.cluster, "services": [name]}),
-                )
-                .await?
-                .typed()?;
+            let mut found = client
+                .request(&ecs::DescribeServices::one(&args.cluster, name))
+                .await?;
             let service = found
                 .services
                 .pop()
@@ -62,13 +57,13 @@ pub(crate) async fn run(args: &TopArgs, client_args: &ClientArgs) -> Result<(), 
     let is_live = !args.once && client_args.output == Format::Table && io::stdout().is_terminal();
     loop {
         let screen = match client
-            .call_quorate(
-                "DescribeUsage",
-                json!({"cluster": args.cluster, "service": service}),
-            )
+            .request_json(&admin::DescribeUsage {
+                cluster: Some(args.cluster.clone()),
+                service: service.clone(),
+            })
             .await
         {
-            Ok(usage) if is_live => render(&usage.typed()?, args.by),
+            Ok(usage) if is_live => render(&usage, args.by),
             Err(error) if shown_lines > 0 && error.is_passing() => format!("retrying: {error}\n"),
             usage => return show(client_args.output, &usage?, |usage| render(usage, args.by)),
         };

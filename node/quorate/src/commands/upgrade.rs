@@ -1,12 +1,12 @@
 //! `quorate upgrade`: shows the versions of nodes and agents, and the order in which to restart them.
 
 use clap::Subcommand;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::render::{row, show, table};
+use crate::response::Requests;
 
 /// The subcommands for upgrades.
 #[derive(Debug, Subcommand)]
@@ -22,7 +22,7 @@ pub(crate) async fn run(command: UpgradeCommand, client_args: &ClientArgs) -> Re
             let plan = client_args
                 .access
                 .client()?
-                .call_quorate("DescribeUpgrade", json!({}))
+                .request_json(&admin::DescribeUpgrade)
                 .await?;
             show(client_args.output, &plan, |plan: &admin::UpgradePlan| {
                 format!(
@@ -150,6 +150,7 @@ fn names(nodes: &[u64]) -> String {
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::json;
 
     fn node(id: u64, knows: u64) -> serde_json::Value {
         json!({"nodeId": id, "version": format!("0.{knows}.0"), "knowsStateVersion": knows, "isLeader": id == 1, "reachable": true})

@@ -2,15 +2,14 @@
 
 use clap::Args;
 use quorate_client::Client;
+use quorate_operations::{admin, ecs};
 use quorate_presentation::placement::strategy_scores;
-use quorate_responses::{admin, ecs};
-use serde_json::json;
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::render::{row, short, show, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct WhyArgs {
@@ -25,14 +24,18 @@ pub(crate) struct WhyArgs {
 pub(crate) async fn run(args: &WhyArgs, client_args: &ClientArgs) -> Result<(), Failure> {
     let client = client_args.access.client()?;
     let what = subject(&client, args).await?;
-    let (member, next) = if is_task(&what) {
-        ("task", "`quorate task ls --status all` lists the tasks")
-    } else {
-        ("service", "`quorate service ls` lists the services")
+    let mut body = admin::DescribePlacement {
+        cluster: Some(args.cluster.clone()),
+        ..Default::default()
     };
-    let mut body = json!({"cluster": args.cluster});
-    body[member] = json!(what);
-    let answer = client.call_quorate("DescribePlacement", body).await;
+    let next = if is_task(&what) {
+        body.task = Some(what);
+        "`quorate task ls --status all` lists the tasks"
+    } else {
+        body.service = Some(what);
+        "`quorate service ls` lists the services"
+    };
+    let answer = client.request_json(&body).await;
     let answer = answer.map_err(|error| {
         let is_missing_cluster = error.code() == Some("ClusterNotFoundException");
         let failure = Failure::from(error);
@@ -51,16 +54,9 @@ async fn subject(client: &Client, args: &WhyArgs) -> Result<String, Failure> {
         return Ok(args.what.clone());
     }
     let found = client
-        .call(
-            "DescribeServices",
-            json!({"cluster": args.cluster, "services": [args.what]}),
-        )
+        .request(&ecs::DescribeServices::one(&args.cluster, &args.what))
         .await?;
-    if found
-        .typed::<ecs::DescribeServicesResponse>()?
-        .services
-        .is_empty()
-    {
+    if found.services.is_empty() {
         return Kind::Task
             .complete_one(client, &args.cluster, &args.what)
             .await;
@@ -178,6 +174,7 @@ fn instances_table(answer: &admin::Placement) -> String {
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::json;
 
     #[test]
     fn a_task_is_known_by_its_form() {

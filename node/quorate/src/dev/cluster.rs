@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use quorate_client::{Client, ClientConfig, ClientError, TaskStatus};
-use quorate_responses::{admin, ecs};
-use serde_json::{Value, json};
+use quorate_operations::{admin, ecs};
 use tokio::time::sleep;
 
 use super::defaults;
 use super::layout::Layout;
 use crate::commands::{cluster, instance};
 use crate::failure::Failure;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 
 /// The cluster that agents join and tasks run in.
 pub(crate) const CLUSTER: &str = "default";
@@ -50,37 +49,36 @@ pub(crate) async fn agent_token(client: &Client, layout: &Layout) -> Result<Stri
     until_nodes(client, layout).await?;
     make_default(client).await?;
     // The token has many uses, because an agent joins again when its instance is deregistered.
-    let input = json!({"role": "agent", "uses": TOKEN_USES, "ttlSeconds": TOKEN_TTL_S});
+    let input = admin::CreateJoinToken {
+        role: "agent".into(),
+        uses: Some(TOKEN_USES),
+        ttl_seconds: Some(TOKEN_TTL_S),
+        ..Default::default()
+    };
     // CreateJoinToken is rejected until the nodes have agreed on their version.
-    let made = until(async || {
-        Ok(client
-            .call_quorate("CreateJoinToken", input.clone())
-            .await
-            .ok())
-    })
-    .await?;
+    let made = until(async || Ok(client.request(&input).await.ok())).await?;
     // Most systems resolve every name under `localhost` to loopback.
-    let balancing = client
-        .call_quorate("DescribeLoadBalancing", json!({}))
-        .await?;
-    if balancing.typed::<admin::LoadBalancing>()?.domain == "elb.internal" {
+    let balancing = client.request(&admin::DescribeLoadBalancing).await?;
+    if balancing.domain == "elb.internal" {
         until(async || {
             Ok(client
-                .call_quorate("ConfigureLoadBalancing", json!({"domain": "elb.localhost"}))
+                .request(&admin::ConfigureLoadBalancing {
+                    domain: Some("elb.localhost".into()),
+                    ..Default::default()
+                })
                 .await
                 .ok())
         })
         .await?;
     }
-    Ok(made.typed::<admin::JoinToken>()?.token)
+    Ok(made.token)
 }
 
 async fn until_nodes(client: &Client, layout: &Layout) -> Result<admin::NodeList, Failure> {
     until(async || {
         Ok(client
-            .call_quorate("ListNodes", json!({}))
+            .request(&admin::ListNodes::default())
             .await
-            .and_then(Value::typed)
             .ok()
             .filter(|nodes| all_there(nodes, layout)))
     })
@@ -108,10 +106,7 @@ pub(crate) async fn until_ready(
 
 /// Whether tasks get addresses and names, or what is missing for that.
 pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure> {
-    let network: admin::Network = client
-        .call_quorate("DescribeNetwork", json!({}))
-        .await?
-        .typed()?;
+    let network = client.request(&admin::DescribeNetwork).await?;
     let instances = &network.instances;
     Ok(match instances.iter().find(|one| one.subnet.is_none()) {
         Some(one) => format!("off: {}", one.problem.as_deref().unwrap_or_default()),
@@ -123,15 +118,18 @@ pub(crate) async fn describe_network(client: &Client) -> Result<String, Failure>
 
 /// Creates the default cluster if needed. If it has no capacity providers, attaches FARGATE, which deployment tools use by default.
 async fn make_default(client: &Client) -> Result<(), Failure> {
-    let made: ecs::CreateClusterResponse = client
-        .call("CreateCluster", json!({"clusterName": CLUSTER}))
-        .await?
-        .typed()?;
+    let made = client
+        .request(&ecs::CreateCluster {
+            cluster_name: CLUSTER.to_owned(),
+        })
+        .await?;
     if made.cluster.capacity_providers.is_empty() {
-        let capacity = json!({
-            "cluster": CLUSTER, "capacityProviders": ["FARGATE", "FARGATE_SPOT"], "defaultCapacityProviderStrategy": [],
-        });
-        client.call("PutClusterCapacityProviders", capacity).await?;
+        let capacity = ecs::PutClusterCapacityProviders {
+            cluster: CLUSTER.to_owned(),
+            capacity_providers: vec!["FARGATE".into(), "FARGATE_SPOT".into()],
+            default_capacity_provider_strategy: vec![],
+        };
+        client.request(&capacity).await?;
     }
     Ok(())
 }
@@ -162,7 +160,12 @@ pub(crate) async fn stop_tasks(client: &Client) -> Result<usize, Failure> {
         .iter()
         .map(|cluster| &cluster.cluster_name)
     {
-        let tasks = list_all(client, "ListTasks", json!({"cluster": cluster}), "taskArns").await?;
+        let tasks = client
+            .all_pages(ecs::ListTasks {
+                cluster: cluster.clone(),
+                ..Default::default()
+            })
+            .await?;
         for task in &tasks {
             stop(client, cluster, task).await?;
         }
@@ -176,10 +179,11 @@ pub(crate) async fn stop_tasks(client: &Client) -> Result<usize, Failure> {
 
 async fn stop(client: &Client, cluster: &str, task: &str) -> Result<(), ClientError> {
     client
-        .call(
-            "StopTask",
-            json!({"cluster": cluster, "task": task, "reason": "quorate dev ends"}),
-        )
+        .request(&ecs::StopTask {
+            cluster: cluster.to_owned(),
+            task: task.to_owned(),
+            reason: "quorate dev ends".into(),
+        })
         .await
         .map(drop)
 }

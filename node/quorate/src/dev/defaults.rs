@@ -47,12 +47,7 @@ pub(crate) async fn is_dev_without_docker(client: &quorate_client::Client, clust
     if !is_dev(client) {
         return false;
     }
-    let input = serde_json::json!({"cluster": cluster, "targetType": "container-instance", "attributeName": "quorate.runtime"});
-    let found = client
-        .call("ListAttributes", input)
-        .await
-        .unwrap_or_default();
-    found["attributes"]
-        .as_array()
-        .is_some_and(|all| !all.is_empty() && all.iter().all(|it| it["value"] == "process"))
+    let runtimes =
+        crate::commands::instance::attribute_values(client, cluster, "quorate.runtime").await;
+    !runtimes.is_empty() && runtimes.iter().all(|runtime| runtime == "process")
 }

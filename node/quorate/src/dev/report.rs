@@ -1,6 +1,6 @@
 //! What `quorate dev` prints once it serves: the addresses, and commands to try.
 
-use quorate_responses::admin;
+use quorate_operations::admin;
 
 use std::path::Path;
 

@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use quorate_client::{Client, TaskStatus, client_token};
+use quorate_operations::{ecs, elbv2};
 use quorate_resources::elbv2::SHARED_BALANCER;
-use quorate_responses::{ecs, elbv2};
-use serde_json::{Value, json};
+use quorate_resources::task_definition::{ContainerDefinition, PortMapping, TaskDefinition};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::cluster::CLUSTER;
 use super::cluster::until;
-use crate::commands::lb::{self, elb};
+use crate::commands::lb::{self};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
+use crate::response::Typed;
 
 /// The family of the sample's definition.
 pub(crate) const FAMILY: &str = "quorate-sample";
@@ -31,15 +33,15 @@ const START_LIMIT: Duration = Duration::from_secs(60);
 
 /// Starts the tasks unless they run, and returns them once they do.
 pub(crate) async fn run(client: &Client) -> Result<Vec<ecs::Task>, Failure> {
-    let mut tasks = list_all(
-        client,
-        "ListTasks",
-        json!({"cluster": CLUSTER, "family": FAMILY}),
-        "taskArns",
-    )
-    .await?;
+    let mut tasks = client
+        .all_pages(ecs::ListTasks {
+            cluster: CLUSTER.to_owned(),
+            family: FAMILY.to_owned(),
+            ..Default::default()
+        })
+        .await?;
     if tasks.is_empty() {
-        client.call("RegisterTaskDefinition", definition()).await?;
+        client.request(&definition()).await?;
         tasks = start(client).await?;
     }
     let tasks = client
@@ -50,43 +52,73 @@ pub(crate) async fn run(client: &Client) -> Result<Vec<ecs::Task>, Failure> {
 
 /// Returns the target group behind `port`. The sample's tasks belong to no service, so ExposeService cannot serve them.
 async fn target_group(client: &Client, port: u16) -> Result<String, Failure> {
-    let mut groups = lb::target_groups(client, json!({})).await?;
-    groups.retain(|it| it.target_group_name == FAMILY);
-    if groups.is_empty() {
-        let body = json!({"Name": FAMILY, "Protocol": "HTTP", "Port": CONTAINER_PORT, "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3});
-        groups = elb(client, "CreateTargetGroup", body)
+    let groups = client
+        .all_pages(elbv2::DescribeTargetGroups::default())
+        .await?;
+    let group = match groups.into_iter().find(|it| it.target_group_name == FAMILY) {
+        Some(found) => found.value,
+        None => client
+            .request(&elbv2::CreateTargetGroup {
+                name: FAMILY.to_owned(),
+                protocol: "HTTP".into(),
+                port: Some(CONTAINER_PORT.into()),
+                health_check_interval_seconds: Some(10),
+                healthy_threshold_count: Some(2),
+                unhealthy_threshold_count: Some(3),
+                ..Default::default()
+            })
             .await?
-            .typed::<elbv2::DescribeTargetGroupsOutput>()?
-            .target_groups;
-    }
+            .target_groups
+            .pop()
+            .unwrap_or_default(),
+    };
     let mut balancers = lb::balancers(client).await?;
     balancers.retain(|it| it.load_balancer_name == SHARED_BALANCER);
     if balancers.is_empty() {
-        balancers = elb(
-            client,
-            "CreateLoadBalancer",
-            json!({"Name": SHARED_BALANCER}),
-        )
-        .await?
-        .typed::<elbv2::DescribeLoadBalancersOutput>()?
-        .load_balancers;
+        balancers = client
+            .request(&elbv2::CreateLoadBalancer {
+                name: SHARED_BALANCER.to_owned(),
+                ..Default::default()
+            })
+            .await?
+            .load_balancers;
     }
-    let group = groups.pop().unwrap_or_default().value.target_group_arn;
+    let group = group.target_group_arn;
     let balancer = balancers.pop().unwrap_or_default();
-    let actions = json!([{"Type": "forward", "TargetGroupArn": group}]);
+    let actions = vec![elbv2::Action {
+        r#type: "forward".into(),
+        target_group_arn: group.clone(),
+        ..Default::default()
+    }];
     let listeners = lb::listeners(client, &balancer).await?;
-    let (operation, body) = match listeners.iter().find(|it| it.port == i64::from(port)) {
-        None => (
-            "CreateListener",
-            json!({"LoadBalancerArn": balancer.load_balancer_arn, "Port": port, "Protocol": "HTTP", "DefaultActions": actions}),
-        ),
-        Some(it) if it.json["DefaultActions"][0]["Type"] == "fixed-response" => (
-            "ModifyListener",
-            json!({"ListenerArn": it.listener_arn, "DefaultActions": actions}),
-        ),
-        Some(_) => return Ok(group),
-    };
-    elb(client, operation, body).await?;
+    match listeners.iter().find(|it| it.port == i64::from(port)) {
+        None => {
+            client
+                .request(&elbv2::CreateListener {
+                    load_balancer_arn: balancer.load_balancer_arn.clone(),
+                    port: Some(port.into()),
+                    protocol: "HTTP".into(),
+                    default_actions: actions.clone(),
+                    ..Default::default()
+                })
+                .await?;
+        }
+        Some(it)
+            if it
+                .default_actions
+                .first()
+                .is_some_and(|action| action.r#type == "fixed-response") =>
+        {
+            client
+                .request(&elbv2::ModifyListener {
+                    listener_arn: it.listener_arn.clone(),
+                    default_actions: actions.clone(),
+                    ..Default::default()
+                })
+                .await?;
+        }
+        Some(_) => {}
+    }
     Ok(group)
 }
 
@@ -97,36 +129,37 @@ pub(crate) async fn expose(
     port: u16,
 ) -> Result<String, Failure> {
     let group = target_group(client, port).await?;
-    let target = |task: &ecs::Task| json!({"Id": short(&task.container_instance_arn), "Port": host_ports(task).next()});
-    let targets: Vec<Value> = tasks.iter().map(target).collect();
-    let described = async || {
-        elb(
-            client,
-            "DescribeTargetHealth",
-            json!({"TargetGroupArn": group}),
-        )
-        .await?
-        .typed::<elbv2::DescribeTargetHealthOutput>()
+    let target = |task: &ecs::Task| elbv2::TargetDescription {
+        id: short(&task.container_instance_arn).to_owned(),
+        port: host_ports(task).next(),
     };
-    let earlier: Vec<Value> = described()
+    let targets: Vec<_> = tasks.iter().map(target).collect();
+    let described = async || {
+        client
+            .request(&elbv2::DescribeTargetHealth {
+                target_group_arn: group.clone(),
+            })
+            .await
+    };
+    let earlier: Vec<_> = described()
         .await?
         .target_health_descriptions
         .iter()
-        .map(|one| one.target.json.clone())
+        .map(|one| one.target.value.clone())
         .filter(|one| !targets.contains(one))
         .collect();
-    elb(
-        client,
-        "DeregisterTargets",
-        json!({"TargetGroupArn": group, "Targets": earlier}),
-    )
-    .await?;
-    elb(
-        client,
-        "RegisterTargets",
-        json!({"TargetGroupArn": group, "Targets": targets}),
-    )
-    .await?;
+    client
+        .request(&elbv2::DeregisterTargets {
+            target_group_arn: group.clone(),
+            targets: earlier.clone(),
+        })
+        .await?;
+    client
+        .request(&elbv2::RegisterTargets {
+            target_group_arn: group.clone(),
+            targets: targets.clone(),
+        })
+        .await?;
     let healthy = until(async || {
         Ok(described()
             .await?
@@ -146,13 +179,18 @@ pub(crate) async fn expose(
 }
 
 async fn start(client: &Client) -> Result<Vec<String>, Failure> {
-    let ask = json!({
-        "cluster": CLUSTER, "taskDefinition": FAMILY, "count": TASKS, "startedBy": "quorate dev", "enableExecuteCommand": true, "clientToken": client_token(),
-    });
-    let answer: ecs::DescribeTasksResponse = client
-        .call_until("RunTask", ask, Instant::now() + START_LIMIT)
-        .await?
-        .typed()?;
+    let ask = ecs::RunTask {
+        cluster: CLUSTER.to_owned(),
+        task_definition: FAMILY.to_owned(),
+        count: Some(TASKS as u64),
+        started_by: "quorate dev".into(),
+        enable_execute_command: true,
+        client_token: client_token(),
+        ..Default::default()
+    };
+    let answer = client
+        .request_until(&ask, Instant::now() + START_LIMIT)
+        .await?;
     match &answer.failures[..] {
         [] => Ok(answer
             .tasks
@@ -168,18 +206,20 @@ async fn start(client: &Client) -> Result<Vec<String>, Failure> {
 
 /// The sample's task definition. It needs no command: the process runtime maps this image to its own executable, and for Docker
 /// the image has an entry point. The sample listens on `PORT`, or on 8080 in a container with its own network.
-fn definition() -> Value {
-    json!({
-        "family": FAMILY,
-        "containerDefinitions": [{
-            "name": "app",
-            "image": IMAGE,
-            "cpu": 32,
-            "memory": 64,
-            "essential": true,
-            "portMappings": [{"containerPort": CONTAINER_PORT, "hostPort": 0, "protocol": "tcp"}],
-        }],
-    })
+fn definition() -> TaskDefinition {
+    let app = ContainerDefinition {
+        name: "app".to_owned(),
+        image: IMAGE.to_owned(),
+        cpu: 32,
+        memory: Some(64),
+        port_mappings: vec![PortMapping::of_port(CONTAINER_PORT)],
+        ..ContainerDefinition::default()
+    };
+    TaskDefinition {
+        family: FAMILY.to_owned(),
+        container_definitions: vec![app],
+        ..TaskDefinition::default()
+    }
 }
 
 pub(crate) fn urls(task: &ecs::Task) -> Vec<String> {

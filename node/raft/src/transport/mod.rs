@@ -47,13 +47,12 @@ pub(crate) struct Address {
     pub(crate) node: NodeId,
 }
 
-/// The prefix of every error message from [`Address::check`].
-const MEANT_FOR: &str = "meant for node";
+/// The metadata that marks an error of [`Address::check`].
+const MISDIRECTED: &str = "quorate-misdirected";
 
-/// Whether a call failed because it reached a node of another cluster. The message is checked because a protocol version mismatch
-/// has the same status code.
+/// Whether a call failed because it reached a node of another cluster. A protocol version mismatch has the same status code.
 pub(crate) fn is_of_another_cluster(refused: &Status) -> bool {
-    refused.code() == Code::FailedPrecondition && refused.message().starts_with(MEANT_FOR)
+    refused.metadata().contains_key(MISDIRECTED)
 }
 
 impl Address {
@@ -66,9 +65,14 @@ impl Address {
             cluster: own,
             node: me,
         } = self;
-        Err(Status::failed_precondition(format!(
-            "{MEANT_FOR} {node} of cluster {cluster}; this is node {me} of cluster {own}"
-        )))
+        let mut refusal = Status::failed_precondition(format!(
+            "meant for node {node} of cluster {cluster}; this is node {me} of cluster {own}"
+        ));
+        refusal.metadata_mut().insert(
+            MISDIRECTED,
+            tonic::metadata::MetadataValue::from_static("true"),
+        );
+        Err(refusal)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use quorate_core::balancing::Alias;
-use quorate_core::documents::definition::features::{ContainerFeatures, STORAGE};
+use quorate_core::documents::definition::features::ContainerFeatures;
 use quorate_core::documents::{ContainerSpec, HealthCheck, NetworkMode, Overrides, Scheduling};
 use quorate_core::ids::TaskId;
 use quorate_core::state::health::steady_ms;
@@ -14,9 +14,9 @@ use quorate_core::{ArnScope, State};
 use quorate_proto::agent as wire;
 use quorate_resources::extensions::{self, Extensions};
 use quorate_resources::profile;
+use quorate_resources::task_definition::{ContainerOptions, HostEntry, TaskOptions};
 use quorate_services::TaskRoles;
 use quorate_services::ecr::names::ImageName;
-use serde_json::{Map, Value, json};
 
 use super::delta::AssignmentDelta;
 
@@ -120,13 +120,15 @@ fn pieces(
 pub(super) fn for_pull(state: &State, arn_scope: &ArnScope, task: &Task) -> wire::Assignment {
     let whole = assignment(state, arn_scope, task, &mut BTreeMap::new());
     let container = |whole: wire::Container| {
-        let mut options: Map<String, Value> =
-            serde_json::from_str(&whole.options_json).unwrap_or_default();
-        options.retain(|name, _| name == "repositoryCredentials");
+        let all: ContainerOptions = serde_json::from_str(&whole.options_json).unwrap_or_default();
+        let options = ContainerOptions {
+            repository_credentials: all.repository_credentials,
+            ..ContainerOptions::default()
+        };
         wire::Container {
             name: whole.name,
             image: whole.image,
-            options_json: Value::Object(options).to_string(),
+            options_json: to_json(&options),
             pins_digest: whole.pins_digest,
             pinned_digest: whole.pinned_digest,
             is_in_registry: whole.is_in_registry,
@@ -185,7 +187,7 @@ fn assignment(
         incarnation: task.incarnation,
         known_status: task.last.as_str().to_owned(),
         repeats_previous: false,
-        options_json: task_options(state, task, &features.task_json),
+        options_json: to_json(&task_options(state, task, &features.options, &overrides)),
         existing_volumes: existing.map(|(name, _)| name.clone()).collect(),
         volume_epochs: volumes
             .clone()
@@ -230,23 +232,25 @@ fn containers(
             .or_insert_with(|| alias_hosts(state, &connect.namespace))
     });
     let digests = state.image_digests_of_task(task);
+    let has_siblings = is_one_of_several(state, task);
     let containers = specs.iter().zip(&task.containers).enumerate();
     let containers = containers.map(|(place, (spec, placed))| {
         let mut container = container(arn_scope, task, spec, placed);
-        if let Some(features) = features.get(place) {
-            container.options_json = options_json(features, overrides, &spec.name);
-            container.pins_digest = features.pins_image && revision.is_some()
+        if let Some(own) = features.get(place) {
+            let mut options = container_options(own, overrides, &spec.name);
+            if let Some(aliases) = aliases {
+                add_hosts(&mut options, aliases, features);
+            }
+            container.options_json = to_json(&options);
+            container.pins_digest = own.pins_image && revision.is_some()
                 || state.image_pin(&task.cluster, spec).is_some();
-        }
-        if let Some(aliases) = aliases {
-            container.options_json = with_hosts(&container.options_json, aliases, features);
         }
         container.is_in_registry = ImageName::in_registry(state, arn_scope, &spec.image).is_some();
         container.pinned_digest = digests.get(&spec.name).cloned().unwrap_or_default();
         if place == 0 && specs.iter().all(|it| it.hostname.is_empty()) {
             container.hostname = lasting_host_name(state, task).unwrap_or_default();
         }
-        if is_one_of_several(state, task) {
+        if has_siblings {
             remove_own_names(&mut container.docker_labels);
         }
         container
@@ -267,7 +271,7 @@ fn remove_own_names(labels: &mut BTreeMap<String, String>) {
     let mut options = Extensions::of(labels);
     if !options.own_names.is_empty() {
         options.own_names.clear();
-        labels.insert(extensions::LABEL.to_owned(), json!(options).to_string());
+        labels.insert(extensions::LABEL.to_owned(), options.to_label());
     }
 }
 
@@ -301,77 +305,81 @@ fn alias_hosts(state: &State, namespace: &str) -> AliasHosts {
 
 /// Adds `hosts` to a container's `extraHosts`. A name that any container of the task defines is skipped, because the containers
 /// may share `/etc/hosts`.
-fn with_hosts(options_json: &str, hosts: &AliasHosts, all: &[ContainerFeatures]) -> String {
-    let mut options: Map<String, Value> = serde_json::from_str(options_json).unwrap_or_default();
-    if let Value::Array(entries) = options.entry("extraHosts").or_insert(json!([])) {
-        let stated = all.iter().filter_map(|one| {
-            serde_json::from_str::<Value>(&one.json).ok()?["extraHosts"]
-                .as_array()
-                .cloned()
-        });
-        let own = Vec::from_iter(stated.flatten());
-        let missing = hosts
-            .iter()
-            .filter(|(name, _)| own.iter().all(|one| one["hostname"] != **name));
-        entries
-            .extend(missing.map(|(name, address)| json!({"hostname": name, "ipAddress": address})));
+fn add_hosts(options: &mut ContainerOptions, hosts: &AliasHosts, all: &[ContainerFeatures]) {
+    let stated = || {
+        all.iter()
+            .flat_map(|container| &container.options.extra_hosts)
+    };
+    for (name, address) in hosts {
+        if stated().all(|entry| entry.hostname != *name) {
+            options.extra_hosts.push(HostEntry {
+                hostname: name.clone(),
+                ip_address: address.to_string(),
+            });
+        }
     }
-    Value::Object(options).to_string()
 }
 
-fn task_options(state: &State, task: &Task, of_definition: &str) -> String {
-    let has_role = TaskRoles::has_task_role(state, task);
-    let storage = task.overrides.object().remove(STORAGE);
-    if !has_role && storage.is_none() {
-        return of_definition.to_owned();
+fn task_options(
+    state: &State,
+    task: &Task,
+    of_definition: &TaskOptions,
+    overrides: &Overrides,
+) -> TaskOptions {
+    let mut options = of_definition.clone();
+    if let Some(storage) = &overrides.ephemeral_storage {
+        options.ephemeral_storage = storage.clone();
     }
-    let mut options: Map<String, Value> = serde_json::from_str(of_definition).unwrap_or_default();
-    options.extend(storage.map(|it| (STORAGE.to_owned(), it)));
-    if !has_role {
-        return Value::Object(options).to_string();
+    options.has_task_role = TaskRoles::has_task_role(state, task);
+    if !options.has_task_role {
+        return options;
     }
-    options.insert("hasTaskRole".into(), true.into());
     let access = quorate_services::task_access::TaskAccess::of(state);
     if access.has_endpoints {
         // The keys of KMS and the file systems of EFS are only records here, so an application needs those of AWS.
-        let names = quorate_services::ENDPOINT_NAMES.iter().map(|it| it.0);
-        options.insert(
-            "serviceEndpoints".into(),
-            names.filter(|it| !["KMS", "EFS"].contains(it)).collect(),
-        );
+        let names = quorate_services::ENDPOINT_NAMES
+            .iter()
+            .map(|(name, _)| *name);
+        options.service_endpoints = names
+            .filter(|name| !["KMS", "EFS"].contains(name))
+            .map(str::to_owned)
+            .collect();
     }
-    if access.issuer.is_some() {
-        options.insert("hasIdentityToken".into(), true.into());
-    }
-    Value::Object(options).to_string()
+    options.has_identity_token = access.issuer.is_some();
+    options
 }
 
-/// The container's options, with the environment files of its override if there are any.
-fn options_json(features: &ContainerFeatures, overrides: &Overrides, name: &str) -> String {
+/// The options of the container `name`, with its override applied.
+fn container_options(
+    features: &ContainerFeatures,
+    overrides: &Overrides,
+    name: &str,
+) -> ContainerOptions {
+    let mut options = features.options.clone();
     let mut all = overrides.container_overrides.iter();
-    let Some(change) = all
-        .find(|one| one.name.as_deref() == Some(name))
-        .filter(|_| !features.json.is_empty() || overrides.has_environment_files())
-    else {
-        return features.json.clone();
-    };
-    let mut options: Map<String, Value> = serde_json::from_str(&features.json).unwrap_or_default();
-    if !change.environment_files.is_empty() {
-        options.insert(
-            "environmentFiles".into(),
-            change.environment_files.clone().into(),
-        );
-    }
-    // A variable from an env_file is a secret. The agent would let it win over the override.
-    if let Some(Value::Array(secrets)) = options.get_mut("secrets") {
-        secrets.retain(|secret| {
+    if let Some(change) = all.find(|one| one.name.as_deref() == Some(name)) {
+        if !change.environment_files.is_empty() {
+            options
+                .environment_files
+                .clone_from(&change.environment_files);
+        }
+        // A variable from an env_file is a secret. The agent would let it win over the override.
+        options.secrets.retain(|secret| {
             change
                 .environment
                 .iter()
-                .all(|variable| secret["name"] != variable.name)
+                .all(|variable| secret.name != variable.name)
         });
     }
-    Value::Object(options).to_string()
+    options
+}
+
+/// Options that ask for nothing take no room in the assignment.
+fn to_json<T: Default + PartialEq + serde::Serialize>(options: &T) -> String {
+    if quorate_resources::is_default(options) {
+        return String::new();
+    }
+    serde_json::to_string(options).expect("options have only string keys")
 }
 
 fn container(

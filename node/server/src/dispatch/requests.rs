@@ -141,16 +141,6 @@ fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a>
     }
 }
 
-/// The reference in `repositoryCredentials` of the task's container at `place`, or null.
-fn registry_secret(state: &State, task: &Task, place: usize) -> Value {
-    let definition = state
-        .definition(&task.definition)
-        .map(|it| Value::Object(it.document.object()))
-        .unwrap_or_default();
-    definition["containerDefinitions"][place]["repositoryCredentials"]["credentialsParameter"]
-        .clone()
-}
-
 /// The values of the secrets that the container's definition names, by reference.
 fn secrets(
     dispatcher: &Dispatcher,
@@ -182,11 +172,15 @@ fn secrets(
             "unable to retrieve secret {reference}: {error}"
         ))),
     };
-    let only = is_for_pull.then(|| registry_secret(state, task, place.unwrap_or(0)));
+    let of_registry = features
+        .options
+        .repository_credentials
+        .as_ref()
+        .map(|credentials| &credentials.credentials_parameter);
     features
         .secrets
         .iter()
-        .filter(|it| only.as_ref().is_none_or(|only| only == *it))
+        .filter(|reference| !is_for_pull || of_registry == Some(reference))
         .map(resolve)
         .collect()
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use quorate_aws::sigv4::CallContext;
 use quorate_pki::{JoinToken, PublicKey, Subject};
-use quorate_proto::REMOVED_FROM_CLUSTER;
 use quorate_proto::machine::machines_server::{Machines, MachinesServer};
 use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRequest};
+use quorate_proto::{REMOVED_FROM_CLUSTER, REMOVED_INSTANCE};
 use quorate_services::security::{self, Machine};
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -162,7 +162,7 @@ impl MachineService {
                             is_revoked || !changes_site(&machine)
                         }) =>
                 {
-                    if !status.message().contains(REMOVED_FROM_CLUSTER) {
+                    if !find().is_some_and(|(_, machine)| joined_with(&machine, &request.token)) {
                         token_refusal =
                             format!(". Its current token was refused: {}", status.message());
                     }
@@ -177,12 +177,7 @@ impl MachineService {
         }
         let machine = match find() {
             Some((false, machine)) => machine,
-            Some((true, machine)) => {
-                return Err(Status::permission_denied(format!(
-                    "the instance {} {REMOVED_FROM_CLUSTER}; it needs a new token to join again{token_refusal}",
-                    machine.instance
-                )));
-            }
+            Some((true, machine)) => return Err(removed(&machine, &token_refusal)),
             None => {
                 return Err(Status::not_found(
                     "this node does not know the agent's key; if the cluster was restored or founded again, join with a new token",
@@ -281,4 +276,23 @@ impl MachineService {
         }
         used
     }
+}
+
+/// Whether the machine has already used this token.
+fn joined_with(machine: &Machine, token: &str) -> bool {
+    token
+        .parse::<JoinToken>()
+        .is_ok_and(|token| machine.has_used(&token.id))
+}
+
+/// The refusal for the agent of a machine that was removed.
+fn removed(machine: &Machine, token_refusal: &str) -> Status {
+    let instance = machine.instance.to_string();
+    let mut status = Status::permission_denied(format!(
+        "the instance {instance} {REMOVED_FROM_CLUSTER}; it needs a new token to join again{token_refusal}"
+    ));
+    if let Ok(value) = instance.parse() {
+        status.metadata_mut().insert(REMOVED_INSTANCE, value);
+    }
+    status
 }

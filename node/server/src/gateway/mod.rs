@@ -25,6 +25,7 @@ use quorate_core::state::KeyStatus;
 use quorate_core::{ArnScope, Policy, version};
 use quorate_proto::peer::relay_server::RelayServer;
 use quorate_raft::{Consensus, Handshake, Leaderless};
+use quorate_resources::reason::ErrorReason;
 use quorate_services::account_aliases::AccountAliases;
 use quorate_services::admin::key_times::is_expired;
 use quorate_services::keychain::Keychain;
@@ -211,6 +212,7 @@ impl Gateway {
         Exception::server(format!(
             "This node is shutting down{outcome}. Reason: {reason}"
         ))
+        .because(ErrorReason::ShuttingDown)
     }
 
     async fn answer(
@@ -287,10 +289,13 @@ impl Gateway {
         let reached = self.consensus.barrier(deadline).await;
         reached.map(drop).map_err(|error| {
             metrics::counter!("quorate_gateway_unanswered_total", "kind" => "read").increment(1);
-            Exception::server(match self.advice() {
-                Some(advice) => format!("There is no leader: {advice}"),
-                None => format!("The control plane cannot answer: {error}. Try again."),
-            })
+            match self.advice() {
+                Some(advice) => Exception::server(format!("There is no leader: {advice}"))
+                    .because(ErrorReason::Leaderless),
+                None => Exception::server(format!(
+                    "The control plane cannot answer: {error}. Try again."
+                )),
+            }
         })
     }
 
@@ -371,7 +376,8 @@ fn is_stuck(leaderless: &Option<Leaderless>) -> bool {
 /// The error for a call that gets no response. `advice` names the missing nodes and the remedy, if they are known.
 fn unanswered(outcome_unknown: bool, advice: Option<String>) -> Exception {
     metrics::counter!("quorate_gateway_unanswered_total", "kind" => "write").increment(1);
-    Exception::server(if outcome_unknown {
+    let has_advice = advice.is_some();
+    let error = Exception::server(if outcome_unknown {
         let advice = advice.map_or_else(String::new, |advice| {
             format!(" There is no leader: {advice}")
         });
@@ -381,7 +387,12 @@ fn unanswered(outcome_unknown: bool, advice: Option<String>) -> Exception {
     } else {
         let advice = advice.unwrap_or_else(|| "a majority of nodes does not answer".to_owned());
         format!("Nothing was changed; try again. There is no leader: {advice}")
-    })
+    });
+    if has_advice {
+        error.because(ErrorReason::Leaderless)
+    } else {
+        error
+    }
 }
 
 /// Converts a call to the executor's request.

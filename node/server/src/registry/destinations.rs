@@ -11,6 +11,7 @@ use quorate_aws::exception::Exception;
 use quorate_controllers::destinations::Work;
 use quorate_core::State;
 use quorate_core::restoration::Mode;
+use quorate_operations::admin;
 use quorate_services::records::{Changes, Record};
 use quorate_services::volumes::destinations::{self, Address, Destination};
 use quorate_services::volumes::listing::{self, Listed};
@@ -18,7 +19,6 @@ use quorate_services::volumes::off_site;
 use quorate_services::volumes::ownership::Descriptor;
 use quorate_services::volumes::rows::{Backup, Volume};
 use quorate_services::{Caller, Operation};
-use serde_json::json;
 use tokio::time::timeout;
 
 use super::Registry;
@@ -259,9 +259,9 @@ impl Registry {
                 Err(_) => late.push(name.clone()),
             }
         }
-        Ok(quorate_services::json_body(
-            &json!({"lateDestinations": late}),
-        ))
+        Ok(quorate_services::json_body(&admin::RefreshedBackups {
+            late_destinations: late,
+        }))
     }
 
     /// CheckBackupDestination: lists the destination, and writes and deletes a file. A drill only lists.
@@ -287,8 +287,8 @@ impl Registry {
         let may_delete = timeout(CALL_LIMIT, attempt).await.unwrap_or_else(|late| Err(late.into())).map_err(|why| {
             Exception::client(format!("Node {} cannot write to the destination. Check its URL or path, and the key. The cause: {:.600}", self.consensus.node(), why.to_string()))
         })?;
-        Ok(quorate_services::json_body(
-            &json!({"mayDelete": may_delete}),
-        ))
+        Ok(quorate_services::json_body(&admin::CheckedDestination {
+            may_delete,
+        }))
     }
 }

@@ -12,11 +12,11 @@ use futures::TryStreamExt as _;
 use quorate_aws::exception::Exception;
 use quorate_blobstore::{Blob, BlobError, sha256};
 use quorate_core::State;
+use quorate_operations::admin::VolumeRepositoryFiles;
 use quorate_proto::agent::volume_repositories_server::{
     VolumeRepositories, VolumeRepositoriesServer,
 };
 use quorate_proto::agent::{FileCheck, RepositoryData, RepositoryFile, RepositoryListing};
-use quorate_responses::admin::VolumeRepositoryFiles;
 use quorate_services::security::Machine;
 use quorate_services::volumes::destinations::Address;
 use quorate_services::volumes::repository::{

@@ -1,8 +1,10 @@
 //! Alerts: manages their recipients, and builds the message that reports new and resolved items of the attention list.
 
 use quorate_aws::exception::{Exception, Kind};
+use quorate_operations::admin;
+use quorate_operations::admin::AddAlertRecipient;
+use quorate_operations::admin::RemoveAlertRecipient;
 use quorate_resources::Empty;
-use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::notification_settings::Settings;
 use quorate_services_base::recipients::{ALERTS, HEARTBEAT, Protocol, Recipient};
@@ -164,18 +166,10 @@ pub(crate) fn short_id(recipient: &Record<Recipient>) -> &str {
     recipient.id().rsplit(['/', ':']).next().unwrap_or_default()
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(crate) struct Request {
-    endpoint: String,
-    #[serde(default)]
-    is_heartbeat: bool,
-}
-
 /// Handles AddAlertRecipient. The new recipient is sent the alerts that are already open.
 pub(crate) fn add(
     cx: &Context<'_>,
-    request: Request,
+    request: AddAlertRecipient,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let endpoint = request.endpoint.trim().trim_start_matches("mailto:");
@@ -225,17 +219,10 @@ pub(crate) fn add(
     Ok(Empty {})
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RemoveRequest {
-    /// The recipient's endpoint or id.
-    endpoint: String,
-}
-
 /// Handles RemoveAlertRecipient.
 pub(crate) fn remove(
     cx: &Context<'_>,
-    RemoveRequest { endpoint }: RemoveRequest,
+    RemoveAlertRecipient { endpoint }: RemoveAlertRecipient,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let found = recipients(cx).find(|it| {

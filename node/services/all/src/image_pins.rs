@@ -11,13 +11,12 @@ use quorate_core::state::ImagePin;
 use quorate_core::table::RowKey;
 use quorate_resources::extensions::IMAGE_ID_LABEL;
 use quorate_resources::profile::PIN_LABEL;
+use quorate_resources::task_definition::ContainerDefinition;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::text;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::{access, image_rows};
 use quorate_services_images::ecr::access::needs_to_pull;
 use quorate_services_images::ecr::names::ImageName;
-use serde_json::Value;
 
 use crate::steps::Steps;
 
@@ -25,16 +24,16 @@ use crate::steps::Steps;
 const ADOPTED: &str = "running-";
 
 /// Whether the container's image is named by a tag that a registry can move.
-pub(crate) fn is_movable(container: &Value) -> bool {
-    !text(&container["image"]).contains('@') && container["dockerLabels"][IMAGE_ID_LABEL].is_null()
+pub(crate) fn is_movable(container: &ContainerDefinition) -> bool {
+    !container.image.contains('@') && container.label(IMAGE_ID_LABEL).is_none()
 }
 
-pub(crate) fn label_of(container: &Value) -> Option<&str> {
-    container["dockerLabels"][PIN_LABEL].as_str()
+pub(crate) fn label_of(container: &ContainerDefinition) -> Option<&str> {
+    container.label(PIN_LABEL)
 }
 
-fn key_of(container: &Value) -> Option<RowKey> {
-    ImagePin::key(label_of(container)?, text(&container["image"]))
+fn key_of(container: &ContainerDefinition) -> Option<RowKey> {
+    ImagePin::key(label_of(container)?, &container.image)
 }
 
 /// What the tag means now, if the image is in the cluster's registry and the caller may pull it.
@@ -56,8 +55,8 @@ fn digest_with(state: &State, label: &str, image: &str) -> Option<String> {
 }
 
 /// The digest that the container runs, as far as that is settled.
-pub(crate) fn digest_of(state: &State, container: &Value) -> Option<String> {
-    digest_with(state, label_of(container)?, text(&container["image"]))
+pub(crate) fn digest_of(state: &State, container: &ContainerDefinition) -> Option<String> {
+    digest_with(state, label_of(container)?, &container.image)
 }
 
 /// The label that keeps the digest with which a service last ran this container without a pin.
@@ -65,7 +64,7 @@ pub(crate) fn adopted_label(
     state: &State,
     owner: &RowKey,
     service: &ServiceKey,
-    container: &Value,
+    container: &ContainerDefinition,
 ) -> Option<String> {
     let revisions = state
         .deployments_of(service)
@@ -76,7 +75,7 @@ pub(crate) fn adopted_label(
             .spec
             .containers
             .iter();
-        let same = all.find(|it| it.name == container["name"] && it.image == container["image"])?;
+        let same = all.find(|it| it.name == container.name && it.image == container.image)?;
         let digest = revision.image_digests.get(&same.name)?;
         (!same.docker_labels.contains_key(PIN_LABEL)).then_some((revision.created_at, digest))
     });
@@ -102,7 +101,7 @@ pub(crate) fn create<'a>(
     steps: &mut Steps<'_>,
     owner: &RowKey,
     cluster: &ClusterName,
-    containers: impl Iterator<Item = &'a Value>,
+    containers: impl Iterator<Item = &'a ContainerDefinition>,
 ) -> Result<(), Exception> {
     let named = BTreeMap::from_iter(containers.filter_map(|it| Some((key_of(it)?, it))));
     let mut changes = Changes::default();
@@ -114,7 +113,7 @@ pub(crate) fn create<'a>(
         {
             continue;
         }
-        let image = text(&container["image"]);
+        let image = &container.image;
         let pin = ImagePin {
             cluster: cluster.clone(),
             image: image.to_owned(),
@@ -146,7 +145,9 @@ pub(crate) fn prune(
 }
 
 /// The pins that these containers name.
-pub(crate) fn named_by<'a>(containers: impl Iterator<Item = &'a Value>) -> BTreeSet<RowKey> {
+pub(crate) fn named_by<'a>(
+    containers: impl Iterator<Item = &'a ContainerDefinition>,
+) -> BTreeSet<RowKey> {
     containers.filter_map(key_of).collect()
 }
 

@@ -7,6 +7,7 @@ use quorate_core::ids::InstanceId;
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::state::{InstanceStatus, StopCode};
 use quorate_core::{Command, Millis, State};
+use quorate_operations::admin::TakeOver;
 use quorate_resources::Empty;
 use quorate_resources::sites::NetworkConfiguration;
 use quorate_services_automation::automation::runs::{self, Run};
@@ -18,7 +19,6 @@ use quorate_services_ecs::fleet::scaling::{self, Machine};
 use quorate_services_identity::security::tokens;
 use quorate_services_volumes::volumes::off_site::OffSite;
 use quorate_services_volumes::volumes::rows::{Job, Volume};
-use serde::Deserialize;
 
 const REASON: &str = "the control plane was restored from an earlier state";
 
@@ -201,17 +201,10 @@ pub fn activation(state: &State, instance: InstanceId) -> Option<Command> {
     Some(changes.into_command())
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct TakeOverRequest {
-    #[serde(default)]
-    force: bool,
-}
-
 /// TakeOver: the operator confirms that the original cluster is gone.
 pub(crate) fn take_over(
     cx: &Context<'_>,
-    request: TakeOverRequest,
+    request: TakeOver,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let mut record =

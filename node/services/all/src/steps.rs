@@ -11,12 +11,11 @@ use quorate_core::ids::{ClusterName, RequestId};
 use quorate_core::run_request::{RunTaskRequest, decide};
 use quorate_core::table::Transaction;
 use quorate_core::{Command, IdGenerator, Reply, State};
+use quorate_operations::{Call, Request};
 use quorate_services_base::context::{Caller, Context, Intent, Outcome};
 use quorate_services_base::operation::{Handler, Operation};
 use quorate_services_base::records::Changes;
 use quorate_services_base::{access, quotas};
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::launch;
 
@@ -41,14 +40,21 @@ const NETWORK_SERVICES: [&str; 4] = ["ec2", "elasticloadbalancing", "acm", "serv
 /// Work that can be split stops at this size, which is a third of what one proposal can hold.
 const FULL_BYTES: usize = 256 << 10;
 
-/// `target` is `SERVICE:Operation`. A member that is null is left out.
-pub(crate) fn parse(target: &str, body: &Value) -> Result<(&'static Operation, Input), Exception> {
-    let (service, name) = target.split_once(':').unwrap_or_default();
-    let (operation, body) = (crate::find(service, name)?, body.to_string());
-    operation
-        .model()
-        .map_or(Ok(()), |it| it.check_input(name, body.as_bytes()))?;
+/// Checks a call against its model, as the API's listener does.
+pub(crate) fn parse(call: &Call) -> Result<(&'static Operation, Input), Exception> {
+    let operation = crate::find(call.service, call.operation)?;
+    let body = call.input.to_string();
+    if let Some(model) = operation.model() {
+        model.check_input(call.operation, body.as_bytes())?;
+    }
     Ok((operation, operation.input(body.as_bytes())?))
+}
+
+/// The members of a service's revision, such as its network and its load balancers.
+pub(crate) fn revision_members(
+    revision: &quorate_core::state::Revision,
+) -> quorate_operations::ecs::ServiceRevision {
+    revision.document.read().unwrap_or_default()
 }
 
 /// Fails only if one of the caller's policies denies the call explicitly.
@@ -206,18 +212,13 @@ impl<'a> Steps<'a> {
             .map_or_else(|| Ok(cx.caller.clone()), Err)
     }
 
-    fn run(
-        &mut self,
-        target: &str,
-        body: &Value,
-        is_checked: bool,
-    ) -> Result<bytes::Bytes, Exception> {
-        let (operation, input) = parse(target, body)?;
+    fn run(&mut self, call: &Call, is_checked: bool) -> Result<bytes::Bytes, Exception> {
+        let (operation, input) = parse(call)?;
         let cx = self.context(operation);
         let (write, respond) = match operation.handler {
             Handler::Read(read) => return read(&cx, input),
             Handler::Write(write, respond) => (write, respond),
-            _ => return Err(Exception::unknown_operation(target)),
+            _ => return Err(Exception::unknown_operation(call.operation)),
         };
         let mut caller = if is_checked {
             self.authorize(operation, &input)?
@@ -239,58 +240,61 @@ impl<'a> Steps<'a> {
         respond(&self.context(operation), &Outcome::of(reply))
     }
 
-    /// Calls an operation, and converts another service's error into an ECS error.
-    pub(crate) fn call<T: DeserializeOwned>(
-        &mut self,
-        target: &str,
-        body: Value,
-    ) -> Result<T, Exception> {
-        let response = self.run(target, &body, true).map_err(|error| {
-            if target.starts_with("ecs:")
-                || error.kind() == quorate_aws::exception::Kind::AccessDenied
-            {
+    /// Runs a call with the caller's permissions, and converts another service's error into an ECS error.
+    fn run_checked(&mut self, call: &Call) -> Result<bytes::Bytes, Exception> {
+        self.run(call, true).map_err(|error| {
+            if call.service == "ecs" || error.kind() == quorate_aws::exception::Kind::AccessDenied {
                 error
             } else {
-                Exception::invalid_parameter(format!("{target}: {}", error.message()))
+                Exception::invalid_parameter(format!(
+                    "{}:{}: {}",
+                    call.service,
+                    call.operation,
+                    error.message()
+                ))
             }
-        })?;
-        serde_json::from_slice(&response).map_err(|why| Exception::server(why.to_string()))
+        })
     }
 
-    pub(crate) fn write(&mut self, target: &str, body: Value) -> Result<(), Exception> {
-        self.call::<serde::de::IgnoredAny>(target, body).map(drop)
+    pub(crate) fn call<R: Request>(&mut self, request: &R) -> Result<R::Response, Exception> {
+        let response = self.run_checked(&request.to_call())?;
+        serde_json::from_slice(&response)
+            .and_then(quorate_operations::read)
+            .map_err(|why| Exception::server(why.to_string()))
+    }
+
+    /// Like [`Self::call`], for a caller that does not need the response.
+    pub(crate) fn write(&mut self, request: &impl Request) -> Result<(), Exception> {
+        self.run_checked(&request.to_call()).map(drop)
     }
 
     /// Makes a change that needs no permission of its own. A policy that denies it explicitly still applies.
-    pub(crate) fn write_unless_denied(
-        &mut self,
-        target: &str,
-        body: &Value,
-    ) -> Result<(), Exception> {
-        let (operation, input) = parse(target, body)?;
+    pub(crate) fn write_unless_denied(&mut self, request: &impl Request) -> Result<(), Exception> {
+        let call = request.to_call();
+        let (operation, input) = parse(&call)?;
         check_not_denied(&self.context(operation), operation, &input)?;
-        self.run(target, body, false).map(drop)
+        self.run(&call, false).map(drop)
     }
 
     /// Deletes a resource that the service owns, unless it is already gone or still in use. This needs no permission, because the
     /// service's role may have been deleted too.
-    pub(crate) fn remove(&mut self, target: &str, body: Value) {
-        self.try_unchecked(target, &body);
+    pub(crate) fn remove(&mut self, request: &impl Request) {
+        self.try_unchecked(request);
     }
 
     /// Makes a change that needs no permission, and whose failure does no harm.
-    pub(crate) fn try_unchecked(&mut self, target: &str, body: &Value) {
-        let _ = self.run(target, body, false);
+    pub(crate) fn try_unchecked(&mut self, request: &impl Request) {
+        let _ = self.run(&request.to_call(), false);
     }
 
     /// Runs CreateService or UpdateService. The step is authorized as the call `outer`. A policy that explicitly denies the step also applies.
     pub(crate) fn deploy(
         &mut self,
-        target: &str,
-        body: Value,
+        request: &impl Request,
         outer: &Input,
     ) -> Result<(), Exception> {
-        let (operation, mut input) = parse(target, &body)?;
+        let call = request.to_call();
+        let (operation, mut input) = parse(&call)?;
         let cx = Context {
             request: self.cx.request,
             ..self.context(operation)
@@ -298,7 +302,7 @@ impl<'a> Steps<'a> {
         check_not_denied(&cx, operation, &input)?;
         input.put(quorate_services_ecs::ecs::express::row::MANAGEMENT, "ECS");
         let Handler::Write(write, _) = operation.handler else {
-            return Err(Exception::unknown_operation(target));
+            return Err(Exception::unknown_operation(call.operation));
         };
         let intent = launch::authorize(
             &cx,

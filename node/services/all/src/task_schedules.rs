@@ -5,13 +5,14 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::documents::NetworkMode;
 use quorate_core::ids::ClusterName;
-use quorate_core::state::{InstanceStatus, Service, ServiceStatus, TaskDefinition};
-use quorate_responses::admin::{
+use quorate_core::state::{InstanceStatus, RegisteredDefinition, Service, ServiceStatus};
+use quorate_operations as api;
+use quorate_operations::admin::{
     DEFAULT_SCHEDULER_ROLE, TaskSchedule, TaskScheduleRequest, scheduler_role,
 };
+use quorate_resources::events;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::identity::rows::EntityKind;
-use quorate_services_base::json::items;
 use quorate_services_base::ownership;
 use quorate_services_ecs::ecs::{clusters, definitions, services};
 use serde_json::{Value, json};
@@ -62,17 +63,22 @@ pub(crate) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
         response.follows.as_deref(),
         &role,
     )?;
-    let task = &mut body["Target"]["EcsParameters"];
+    let task = body
+        .target
+        .ecs_parameters
+        .as_mut()
+        .expect("the schedule runs a task");
     if !is_family {
-        task["TaskDefinitionArn"] = cx.arn_scope.definition(&definition.id).into();
+        task.task_definition_arn = cx.arn_scope.definition(&definition.id);
     }
     if let Some(network) = network(cx, &cluster, &request, definition, runner)? {
-        task["NetworkConfiguration"] = network;
+        task.others
+            .insert("NetworkConfiguration".to_owned(), network);
     }
     if needs_fargate(cx, &cluster, definition) {
-        task["LaunchType"] = "FARGATE".into();
+        task.launch_type = Some("FARGATE".to_owned());
     }
-    steps.write("scheduler:CreateSchedule", body)?;
+    steps.write(&body)?;
     Ok(finish(steps, &response))
 }
 
@@ -83,7 +89,7 @@ pub(crate) fn schedule(
     request: &TaskScheduleRequest,
     follows: Option<&str>,
     role: &str,
-) -> Result<Value, Exception> {
+) -> Result<api::scheduler::CreateSchedule, Exception> {
     let role = EntityKind::Role
         .get(cx.state, role)
         .ok_or_else(|| usage(format!("There is no role {role:.128}.")))?;
@@ -102,25 +108,55 @@ pub(crate) fn schedule(
         ("service", follows),
     ];
     let tags = policies.into_iter().filter_map(|(name, value)| {
-        Some(json!({"key": format!("quorate:{name}"), "value": value?}))
+        Some(
+            [
+                ("key".to_owned(), format!("quorate:{name}")),
+                ("value".to_owned(), value?.to_owned()),
+            ]
+            .into(),
+        )
     });
-    let task = json!({"TaskDefinitionArn": quorate_aws::arn::regional(cx.arn_scope, "ecs", &format!("task-definition/{family}")), "Tags": Vec::from_iter(tags)});
-    Ok(json!({
-        "GroupName": request.group, "Name": request.name, "ScheduleExpression": request.expression, "ScheduleExpressionTimezone": request.time_zone,
-        "FlexibleTimeWindow": {"Mode": "OFF"}, "ClientToken": request.client_token,
-        "Target": {
-            "Arn": cx.arn_scope.cluster(cluster), "RoleArn": role.arn(cx.arn_scope), "EcsParameters": task,
-            "Input": request.overrides.as_ref().map(Value::to_string),
-            "RetryPolicy": request.deadline_s.map(|seconds| json!({"MaximumEventAgeInSeconds": seconds})),
+    let task = events::EcsParameters {
+        task_definition_arn: quorate_aws::arn::regional(
+            cx.arn_scope,
+            "ecs",
+            &format!("task-definition/{family}"),
+        ),
+        tags: Some(tags.collect()),
+        task_count: None,
+        launch_type: None,
+        others: serde_json::Map::new(),
+    };
+    let target = events::Target {
+        arn: cx.arn_scope.cluster(cluster),
+        role_arn: Some(role.arn(cx.arn_scope)),
+        ecs_parameters: Some(task),
+        input: request.overrides.as_ref().map(Value::to_string),
+        retry_policy: request.deadline_s.map(|seconds| events::RetryPolicy {
+            maximum_event_age_in_seconds: Some(seconds),
+            maximum_retry_attempts: None,
+        }),
+        ..events::Target::default()
+    };
+    Ok(api::scheduler::CreateSchedule {
+        group_name: request.group.clone().unwrap_or_default(),
+        name: request.name.clone(),
+        schedule_expression: request.expression.clone(),
+        schedule_expression_timezone: request.time_zone.clone().unwrap_or_default(),
+        flexible_time_window: api::scheduler::FlexibleTimeWindow {
+            mode: "OFF".into(),
+            ..Default::default()
         },
-    }))
+        client_token: request.client_token.clone().unwrap_or_default(),
+        target,
+    })
 }
 
 /// The cluster's service that runs the definition's family, if there is exactly one.
 fn only_service<'a>(
     cx: &Context<'a>,
     cluster: &'a ClusterName,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
 ) -> Option<&'a Service> {
     let mut all = cx.state.services_in(cluster).filter(|service| {
         service.status == ServiceStatus::Active
@@ -136,7 +172,7 @@ fn network(
     cx: &Context<'_>,
     cluster: &ClusterName,
     request: &TaskScheduleRequest,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     runner: Option<&Service>,
 ) -> Result<Option<Value>, Exception> {
     let has_ids = !request.subnets.is_empty() || !request.security_groups.is_empty();
@@ -156,29 +192,33 @@ fn network(
         .transpose()?
         .or(runner)
         .and_then(|it| cx.state.revision(it.primary()?.id));
-    let document = Value::from(revision.map(|it| it.document.object()));
-    let of_service = &document["networkConfiguration"]["awsvpcConfiguration"];
+    let of_service = revision
+        .and_then(|revision| {
+            crate::steps::revision_members(revision)
+                .network_configuration
+                .awsvpc_configuration
+        })
+        .unwrap_or_default();
     let (subnets, groups) = match has_ids {
-        true => (json!(request.subnets), json!(request.security_groups)),
-        false => (
-            of_service["subnets"].clone(),
-            of_service["securityGroups"].clone(),
-        ),
+        true => (&request.subnets, &request.security_groups),
+        false => (&of_service.subnets, &of_service.security_groups),
     };
-    if items(&subnets).is_empty() {
+    if subnets.is_empty() {
         return Err(usage(
             "The task definition has the network mode awsvpc, so the schedule needs subnets, or the network of a service in that mode.",
         ));
     }
     Ok(Some(
-        json!({"awsvpcConfiguration": {"Subnets": subnets, "SecurityGroups": groups.get(0).map(|_| &groups)}}),
+        json!({"awsvpcConfiguration": {"Subnets": subnets, "SecurityGroups": (!groups.is_empty()).then_some(groups)}}),
     ))
 }
 
 /// Whether the default launch type, `EC2`, would fail.
-fn needs_fargate(cx: &Context<'_>, cluster: &ClusterName, definition: &TaskDefinition) -> bool {
-    let document = Value::from(definition.document.object());
-    let required = items(&document["requiresCompatibilities"]);
+fn needs_fargate(
+    cx: &Context<'_>,
+    cluster: &ClusterName,
+    definition: &RegisteredDefinition,
+) -> bool {
     let has_capacity = cx
         .state
         .instances_in(cluster)
@@ -187,7 +227,7 @@ fn needs_fargate(cx: &Context<'_>, cluster: &ClusterName, definition: &TaskDefin
             .state
             .cluster(cluster)
             .is_some_and(|it| !it.capacity.strategy.is_empty());
-    required.iter().any(|it| it == "FARGATE") && (required.len() == 1 || !has_capacity)
+    definition.parsed().needs_fargate(has_capacity)
 }
 
 /// Creates the default role unless it exists, and returns whether it did. No cluster may own the role, because it may start any task.
@@ -198,15 +238,15 @@ pub(crate) fn ensure_default_role(steps: &mut Steps<'_>) -> Result<bool, Excepti
     {
         return Ok(false);
     }
-    let [role, policy] = default_role();
+    let (role, policy) = default_role();
     shared(steps, |steps| {
-        steps.write("iam:CreateRole", role)?;
-        steps.write("iam:PutRolePolicy", policy).map(|()| true)
+        steps.write(&role)?;
+        steps.write(&policy).map(|()| true)
     })
 }
 
 /// The CreateRole and PutRolePolicy requests that create [`DEFAULT_SCHEDULER_ROLE`].
-fn default_role() -> [Value; 2] {
+fn default_role() -> (api::iam::CreateRole, api::iam::PutRolePolicy) {
     let policy =
         |statement: Value| json!({"Version": "2012-10-17", "Statement": statement}).to_string();
     let trust = policy(
@@ -218,8 +258,15 @@ fn default_role() -> [Value; 2] {
         {"Effect": "Allow", "Action": ["ecr:GetAuthorizationToken", "ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"], "Resource": "*"},
         {"Effect": "Allow", "Action": "iam:PassRole", "Resource": "*", "Condition": {"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}},
     ]));
-    [
-        json!({"RoleName": DEFAULT_SCHEDULER_ROLE, "AssumeRolePolicyDocument": trust}),
-        json!({"RoleName": DEFAULT_SCHEDULER_ROLE, "PolicyName": "run-tasks", "PolicyDocument": rights}),
-    ]
+    (
+        api::iam::CreateRole {
+            role_name: DEFAULT_SCHEDULER_ROLE.to_owned(),
+            assume_role_policy_document: trust,
+        },
+        api::iam::PutRolePolicy {
+            role_name: DEFAULT_SCHEDULER_ROLE.to_owned(),
+            policy_name: "run-tasks".into(),
+            policy_document: rights,
+        },
+    )
 }

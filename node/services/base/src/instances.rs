@@ -2,6 +2,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::state::{Cluster, Instance};
+use quorate_resources::reason::ErrorReason;
 
 use crate::context::Context;
 
@@ -31,6 +32,7 @@ pub fn named<'a>(
 /// The error for a request that names a single container instance which does not exist.
 pub fn instance_not_found() -> Exception {
     Exception::invalid_parameter("The referenced container instance was not found.")
+        .because(ErrorReason::NotFound)
 }
 
 /// The instance's availability zone. AWS always names one, so an instance without a zone is in the region's first zone.

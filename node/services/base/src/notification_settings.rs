@@ -5,6 +5,7 @@ use ipnet::IpNet;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::State;
 use quorate_core::table::RowKey;
+use quorate_operations::admin::ConfigureNotifications;
 use quorate_resources::Empty;
 use serde::{Deserialize, Serialize};
 
@@ -120,23 +121,10 @@ impl Settings {
     }
 }
 
-/// The input of ConfigureNotifications. An absent member is unchanged, and an empty member is reset. Setting a new server
-/// discards the old login.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Request {
-    smtp: Option<String>,
-    smtp_user: Option<String>,
-    smtp_password: Option<String>,
-    from: Option<String>,
-    public_url: Option<String>,
-    allowed_addresses: Option<Vec<String>>,
-}
-
 /// Handles ConfigureNotifications.
 pub fn configure(
     cx: &Context<'_>,
-    request: Request,
+    request: ConfigureNotifications,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     if !Subject::of(cx).is_unrestricted() {

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::{ClusterName, Family};
-use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_core::table::{FAMILY, Row, RowKey, RowValue, SECRET, Transaction};
 use quorate_core::{Command, State};
+use quorate_operations::project::{UPLOADS_PREFIX, repository_part};
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
-use quorate_responses::project::{UPLOADS_PREFIX, repository_part};
 
 use crate::access::{Need, Subject, check};
 use crate::context::{Context, Intent};
@@ -225,7 +225,7 @@ pub fn family_filter<'a>(cx: &'a Context<'a>) -> impl Fn(&Family) -> bool + use<
 }
 
 /// The user or role that registered a revision, if it has a home cluster.
-pub fn team_author(state: &State, definition: &TaskDefinition) -> Option<Record<Entity>> {
+pub fn team_author(state: &State, definition: &RegisteredDefinition) -> Option<Record<Entity>> {
     let arn = &definition.registered_by;
     let key = match arn.split_once(":assumed-role/") {
         Some((_, session)) => EntityKind::Role.key(session.split('/').next()?),
@@ -238,7 +238,7 @@ pub fn team_author(state: &State, definition: &TaskDefinition) -> Option<Record<
 /// The clusters that have a service whose task definition passes `uses`.
 pub fn clusters_using(
     state: &State,
-    uses: impl Fn(&TaskDefinition) -> bool,
+    uses: impl Fn(&RegisteredDefinition) -> bool,
 ) -> BTreeSet<&ClusterName> {
     deployed(state)
         .filter(|(_, it)| uses(it))
@@ -247,7 +247,7 @@ pub fn clusters_using(
 }
 
 /// The task definitions of all services' deployments, each with its service's cluster.
-pub fn deployed(state: &State) -> impl Iterator<Item = (&ClusterName, &TaskDefinition)> {
+pub fn deployed(state: &State) -> impl Iterator<Item = (&ClusterName, &RegisteredDefinition)> {
     let live = state
         .services()
         .filter(|it| it.status != ServiceStatus::Inactive);
@@ -259,7 +259,7 @@ pub fn deployed(state: &State) -> impl Iterator<Item = (&ClusterName, &TaskDefin
 }
 
 /// Adds [`USED_BY_KEY`] to a permission on a resource without an owner.
-pub fn add_users(cx: &Context<'_>, need: &mut Need, uses: impl Fn(&TaskDefinition) -> bool) {
+pub fn add_users(cx: &Context<'_>, need: &mut Need, uses: impl Fn(&RegisteredDefinition) -> bool) {
     // Only policies use the result, and searching all services is slow.
     if need.owner().is_none() && !Subject::of(cx).is_unrestricted() {
         for cluster in clusters_using(cx.state, uses) {

@@ -8,14 +8,14 @@ use quorate_aws::input::Input;
 use quorate_core::command::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, NewAccessKey};
 use quorate_core::state::{AccessKey, KeyStatus};
 use quorate_core::{Command, Millis, Reply};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::AccessKeyRequest;
 use quorate_services_base::context::json_body;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::entropy;
 use quorate_services_base::identity::rows::{ADMINISTRATOR, EntityKind};
 pub use quorate_services_base::identity::user_id;
 use quorate_services_base::identity::{ID_ALPHABET, is_iam_name};
-use serde::Deserialize;
 
 use crate::key_times;
 
@@ -28,18 +28,6 @@ const SECRET_LETTERS: usize = 40;
 
 /// Base64 (RFC 4648), in which IAM's secrets are written.
 const OF_SECRETS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct AccessKeyRequest {
-    access_key_id: String,
-    user_name: Option<String>,
-    status: String,
-    /// If set, the user must exist, so that the call cannot create an administrator.
-    requires_user: bool,
-    /// If set, the user must be an administrator, or become one with this key.
-    requires_administrator: bool,
-}
 
 /// Generates a random key id and secret.
 pub fn fresh() -> (String, String) {

@@ -1,12 +1,13 @@
 //! When an access key expires, and when it was last used. Both are rows of the generic table, by the key's id.
 
+use quorate_operations::admin::ExpireAccessKey;
 use quorate_resources::Empty;
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::key_times::{EXPIRY, LAST_USE, Time};
 pub use quorate_services_base::identity::key_times::{expires_at, is_expired, last_used_at};
@@ -44,18 +45,10 @@ pub fn is_use_news(state: &State, id: &str, now: Millis) -> bool {
         && last_used_at(state, id).is_none_or(|at| now.since_ms(at) >= USE_PRECISION_MS)
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct ExpireRequest {
-    access_key_id: String,
-    /// `None` removes the expiry.
-    ttl_seconds: Option<u64>,
-}
-
 /// Handles ExpireAccessKey. Expiry is permanent, both for the key and for everything that was issued with it.
 pub fn expire(
     cx: &Context<'_>,
-    request: ExpireRequest,
+    request: ExpireAccessKey,
     changes: &mut Changes,
 ) -> Result<admin::OneAccessKey, Exception> {
     let id = &request.access_key_id;

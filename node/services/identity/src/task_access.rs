@@ -10,8 +10,9 @@ use quorate_core::State;
 use quorate_core::restoration::Mode;
 use quorate_core::state::Task;
 use quorate_core::table::RowKey;
+use quorate_operations::admin;
+use quorate_operations::admin::ConfigureTaskAccess;
 use quorate_pki::PrivateKey;
-use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
 use quorate_services_base::keychain::Keychain;
@@ -158,20 +159,10 @@ pub fn identity_token(
         .map_err(|error| Exception::server(format!("The token cannot be signed: {error}")))
 }
 
-/// The input of ConfigureTaskAccess. An absent member keeps its setting.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct ConfigureRequest {
-    endpoints: Option<bool>,
-    issuer_url: Option<String>,
-    rotate_key: bool,
-    remove_issuer: bool,
-}
-
 /// Handles ConfigureTaskAccess.
 pub fn configure(
     cx: &Context<'_>,
-    request: ConfigureRequest,
+    request: ConfigureTaskAccess,
     changes: &mut Changes,
 ) -> Result<admin::TaskAccess, Exception> {
     let mut record = TaskAccess::record(cx.state);

@@ -62,9 +62,9 @@ fn not_run() -> String {
          - Task: {}, and an `operatingSystemFamily` other than LINUX.\n\
          - Container: {}, and `resourceRequirements` other than GPU.\n\
          - Mounted volume: {}.\n",
-        names(features::UNSUPPORTED_TASK_MEMBERS),
-        names(features::UNSUPPORTED_CONTAINER_MEMBERS),
-        names(features::UNSUPPORTED_VOLUME_MEMBERS),
+        names(&features::UNSUPPORTED_TASK_MEMBERS),
+        names(&features::UNSUPPORTED_CONTAINER_MEMBERS),
+        names(&features::UNSUPPORTED_VOLUME_MEMBERS),
     )
 }
 

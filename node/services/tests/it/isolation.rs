@@ -227,7 +227,7 @@ fn a_read_only_key_for_all_clusters_changes_nothing_and_reads_no_secret() {
         ]
     );
     // This operation needs the permissions of the calls that it makes.
-    for role in [None, Some(quorate_responses::admin::scheduler_role("b"))] {
+    for role in [None, Some(quorate_operations::admin::scheduler_role("b"))] {
         let request = json!({"cluster": "b", "name": "s", "taskDefinition": "web", "expression": "rate(1 day)", "role": role});
         let refusal = api.own("CreateTaskSchedule", request).unwrap_err();
         assert!(refusal.message().contains("not authorized"), "{refusal:?}");

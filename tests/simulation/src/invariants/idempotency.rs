@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::{DefinitionId, TaskId};
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use quorate_judge::history::{Call, Event};
 
 use super::{Answered, Context, Invariant, Seen, Step};
@@ -93,7 +93,7 @@ impl Idempotency {
         }
     }
 
-    fn on_definition(&mut self, definition: &TaskDefinition, context: &mut Context<'_>) {
+    fn on_definition(&mut self, definition: &RegisteredDefinition, context: &mut Context<'_>) {
         let Some(tag) = definition.tags.iter().find(|tag| tag.key == ATTEMPT) else {
             return;
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_core::ids::{DefinitionId, Family};
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 
 use super::{Context, Invariant, Seen, Step};
 
@@ -62,7 +62,7 @@ impl Registrations {
 }
 
 /// Whether the revision still has what it was registered with. Tags can be added later, as when a project's job completes.
-fn is_same_registration(before: &TaskDefinition, after: &TaskDefinition) -> bool {
+fn is_same_registration(before: &RegisteredDefinition, after: &RegisteredDefinition) -> bool {
     before.document == after.document
         && before.registered_at == after.registered_at
         && before.tags.iter().all(|it| after.tags.contains(it))

@@ -12,17 +12,17 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
     ("quorate-client", &[]),
     ("quorate-pki", &[]),
     ("quorate-outbound", &[]),
-    ("quorate-responses", &["quorate-resources"]),
+    ("quorate-operations", &["quorate-resources"]),
     (
         "quorate-presentation",
-        &["quorate-resources", "quorate-responses"],
+        &["quorate-resources", "quorate-operations"],
     ),
     (
         "quorate-compose",
         &[
             "quorate-presentation",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
         ],
     ),
     (
@@ -30,7 +30,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
         &[
             "quorate-presentation",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
         ],
     ),
     (
@@ -84,7 +84,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-pki",
             "quorate-proto",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
             "quorate-services",
         ],
     ),
@@ -101,7 +101,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-pki",
             "quorate-proto",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
         ],
     ),
     (
@@ -137,7 +137,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-proto",
             "quorate-raft",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
             "quorate-volumes",
         ],
     ),
@@ -153,7 +153,7 @@ pub(super) const CRATES: &[(&str, &[&str])] = &[
             "quorate-proto",
             "quorate-raft",
             "quorate-resources",
-            "quorate-responses",
+            "quorate-operations",
             "quorate-server",
             "quorate-agent",
             "quorate-client",

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
+use quorate_resources::reason::StoppedReason;
 use tracing::warn;
 
 use super::api::{
     ContainerSummary, ContainerSummaryStateEnum, ListContainersOptionsBuilder, failed,
 };
 use super::{Docker, labels};
-use crate::runtime::{EVICTED, Runtime as _, RuntimeError, StopSignal, TaskId};
+use crate::runtime::{Runtime as _, RuntimeError, StopSignal, TaskId};
 
 #[derive(Default)]
 pub(super) struct Evictions {
@@ -96,7 +97,7 @@ impl Docker {
         );
         let reasons = running
             .iter()
-            .map(|&id| (id.clone(), format!("{EVICTED}{why}")));
+            .map(|&id| (id.clone(), format!("{} {why}", StoppedReason::Evicted)));
         self.evictions.reasons.lock().extend(reasons);
         // Docker is slow on a machine under pressure. The kernel has this file with cgroup v2, and Docker's signal covers the rest.
         if let Some(driver) = self.cgroups {

@@ -77,7 +77,7 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
         (ECS_FAMILY, tag.family.clone()),
         (ECS_REVISION, tag.revision.clone()),
     ];
-    let storage_gib = spec.task.options.ephemeral_storage.size_in_gi_b;
+    let storage_gib = spec.task.options.ephemeral_storage.size_gib;
     let user_labels = spec.labels.clone().into_iter();
     user_labels
         .chain((storage_gib > 0).then(|| (STORAGE_GIB.to_owned(), storage_gib.to_string())))

@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use maud::{Markup, html};
-use quorate_responses::{admin, ecs, elbv2};
-use serde_json::json;
+use quorate_operations::{admin, ecs, elbv2};
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
-use crate::pages::balancers::elb;
 use crate::ui::widgets::{Tone, notice};
 
 const SHOWN_MAX: usize = 6;
@@ -18,10 +16,11 @@ pub(super) async fn links(cx: &Context, service: &ecs::Service) -> Markup {
     let all = match urls(cx, &super::target_groups(service)).await {
         Ok(all) => all,
         Err(_) => {
-            let call = quorate(
-                "DescribeServiceRoute",
-                json!({"cluster": cx.cluster, "service": service.service_name}),
-            );
+            let call = admin::DescribeServiceRoute {
+                cluster: Some(cx.cluster.clone()),
+                service: service.service_name.clone(),
+                ..Default::default()
+            };
             let route: admin::ServiceRoute = cx.read_if_allowed(call).await.unwrap_or_default();
             route
                 .urls
@@ -68,10 +67,10 @@ async fn urls(cx: &Context, groups: &[String]) -> Result<BTreeSet<String>> {
             .any(|it| groups.contains(&it.target_group_arn))
     };
     let found: elbv2::DescribeTargetGroupsOutput = cx
-        .read_if_allowed(elb(
-            "DescribeTargetGroups",
-            json!({"TargetGroupArns": groups}),
-        ))
+        .read_if_allowed(elbv2::DescribeTargetGroups {
+            target_group_arns: groups.to_vec(),
+            ..Default::default()
+        })
         .await?;
     for arn in BTreeSet::from_iter(
         found
@@ -80,19 +79,19 @@ async fn urls(cx: &Context, groups: &[String]) -> Result<BTreeSet<String>> {
             .flat_map(|it| &it.load_balancer_arns),
     ) {
         let balancer = cx
-            .read_if_allowed::<elbv2::DescribeLoadBalancersOutput>(elb(
-                "DescribeLoadBalancers",
-                json!({"LoadBalancerArns": [arn]}),
-            ))
+            .read_if_allowed(elbv2::DescribeLoadBalancers {
+                load_balancer_arns: vec![arn.clone()],
+                ..Default::default()
+            })
             .await?
             .load_balancers
             .pop()
             .unwrap_or_default();
         for listener in cx
-            .read_all(
-                elb("DescribeListeners", json!({"LoadBalancerArn": arn})),
-                |it: elbv2::DescribeListenersOutput| it.listeners,
-            )
+            .read_all(elbv2::DescribeListeners {
+                load_balancer_arn: arn.clone(),
+                ..Default::default()
+            })
             .await?
         {
             all.extend(
@@ -103,13 +102,10 @@ async fn urls(cx: &Context, groups: &[String]) -> Result<BTreeSet<String>> {
                 continue;
             }
             let rules = cx
-                .read_all(
-                    elb(
-                        "DescribeRules",
-                        json!({"ListenerArn": listener.listener_arn}),
-                    ),
-                    |it: elbv2::DescribeRulesOutput| it.rules,
-                )
+                .read_all(elbv2::DescribeRules {
+                    listener_arn: listener.listener_arn.clone(),
+                    ..Default::default()
+                })
                 .await?;
             for rule in rules.iter().filter(|it| leads_here(&it.actions)) {
                 all.extend(rule_url(rule, &listener, &balancer.dns_name));

@@ -1,12 +1,10 @@
 //! A service's CPU, memory and request charts.
 
 use maud::{Markup, html};
-use quorate_responses::{WithJson, cloudwatch, ecs, elbv2};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, cloudwatch, ecs, elbv2};
 
-use crate::api::{ApiError, call};
+use crate::api::ApiError;
 use crate::context::Context;
-use crate::pages::balancers::elb;
 use crate::ui::chart::{Window, chart};
 use crate::ui::widgets::{self, choices, section};
 
@@ -33,32 +31,16 @@ pub(super) async fn card(cx: &Context, service: &ecs::Service) -> Markup {
         end_s: cx.clock_s,
         period_s,
     };
-    let query = |id: &str, namespace, name, dimensions: &Value, statistic| json!({"Id": id, "MetricStat": {"Metric": {"Namespace": namespace, "MetricName": name, "Dimensions": dimensions}, "Period": period_s as u32, "Stat": statistic}});
-    let of_service = json!([{"Name": "ClusterName", "Value": cx.cluster}, {"Name": "ServiceName", "Value": service.service_name}]);
-    let mut queries = vec![
-        query("cpu", "AWS/ECS", "CPUUtilization", &of_service, "Average"),
-        query(
-            "memory",
-            "AWS/ECS",
-            "MemoryUtilization",
-            &of_service,
-            "Average",
-        ),
-    ];
     let routes = routes(cx, service).await;
-    queries.extend(routes.iter().enumerate().map(|(place, route)| {
-        query(
-            &format!("requests{place}"),
-            "AWS/ApplicationELB",
-            "RequestCount",
-            route,
-            "Sum",
-        )
-    }));
-    let input = json!({"MetricDataQueries": queries, "StartTime": window.start_s + period_s, "EndTime": window.end_s});
+    let queries = queries(cx, service, &routes, period_s);
+    let input = cloudwatch::GetMetricData {
+        metric_data_queries: queries.clone(),
+        start_time: Some(window.start_s + period_s),
+        end_time: Some(window.end_s),
+    };
     section(
         "Metrics",
-        cx.send_if_allowed(call("cloudwatch", "GetMetricData", input))
+        cx.send_if_allowed(input)
             .await.map_err(|error| match error.status {
                 403 => ApiError::invalid("Charts need the permission cloudwatch:GetMetricData, which covers all clusters. The command quorate top shows what your tasks use now."),
                 _ => error,
@@ -83,23 +65,24 @@ pub(super) async fn card(cx: &Context, service: &ecs::Service) -> Markup {
 }
 
 /// The dimensions of each pair of a target group of the service and its balancer.
-async fn routes(cx: &Context, service: &ecs::Service) -> Vec<Value> {
+async fn routes(cx: &Context, service: &ecs::Service) -> Vec<[cloudwatch::Dimension; 2]> {
     let arns = super::target_groups(service);
     if arns.is_empty() {
         return Vec::new();
     }
     let groups: elbv2::DescribeTargetGroupsOutput = cx
-        .read_if_allowed(elb(
-            "DescribeTargetGroups",
-            json!({"TargetGroupArns": arns}),
-        ))
+        .read_if_allowed(elbv2::DescribeTargetGroups {
+            target_group_arns: arns.clone(),
+            ..Default::default()
+        })
         .await
         .unwrap_or_default();
     let dimensions = |group: &WithJson<elbv2::TargetGroup>| {
         let (balancer, group) = (group.load_balancer_arns.first()?, &group.target_group_arn);
-        Some(
-            json!([{"Name": "LoadBalancer", "Value": balancer.split_once(":loadbalancer/")?.1}, {"Name": "TargetGroup", "Value": group.rsplit(':').next()}]),
-        )
+        Some([
+            dimension("LoadBalancer", balancer.split_once(":loadbalancer/")?.1),
+            dimension("TargetGroup", group.rsplit(':').next()?),
+        ])
     };
     groups.target_groups.iter().filter_map(dimensions).collect()
 }
@@ -116,4 +99,61 @@ pub(crate) fn points(data: &cloudwatch::GetMetricDataOutput, prefix: &str) -> Ve
     all.chunk_by(|a, b| a.0 == b.0)
         .map(|same| (same[0].0, same.iter().map(|point| point.1).sum()))
         .collect()
+}
+
+fn dimension(name: &str, value: &str) -> cloudwatch::Dimension {
+    cloudwatch::Dimension {
+        name: name.to_owned(),
+        value: value.to_owned(),
+    }
+}
+
+fn queries(
+    cx: &Context,
+    service: &ecs::Service,
+    routes: &[[cloudwatch::Dimension; 2]],
+    period_s: f64,
+) -> Vec<cloudwatch::MetricDataQuery> {
+    let query = |id: &str,
+                 namespace: &str,
+                 name: &str,
+                 dimensions: &[cloudwatch::Dimension],
+                 statistic: &str| cloudwatch::MetricDataQuery {
+        id: id.to_owned(),
+        metric_stat: cloudwatch::MetricStat {
+            metric: cloudwatch::Metric {
+                namespace: namespace.to_owned(),
+                metric_name: name.to_owned(),
+                dimensions: dimensions.to_vec(),
+            },
+            period: (period_s as u32).into(),
+            stat: statistic.to_owned(),
+            ..Default::default()
+        },
+        ..Default::default()
+    };
+    let of_service = [
+        dimension("ClusterName", &cx.cluster),
+        dimension("ServiceName", &service.service_name),
+    ];
+    let mut queries = vec![
+        query("cpu", "AWS/ECS", "CPUUtilization", &of_service, "Average"),
+        query(
+            "memory",
+            "AWS/ECS",
+            "MemoryUtilization",
+            &of_service,
+            "Average",
+        ),
+    ];
+    queries.extend(routes.iter().enumerate().map(|(place, route)| {
+        query(
+            &format!("requests{place}"),
+            "AWS/ApplicationELB",
+            "RequestCount",
+            route,
+            "Sum",
+        )
+    }));
+    queries
 }

@@ -1,10 +1,11 @@
 //! What a service's task definition gives its containers: images, variables and volumes. Secrets appear only as references.
 
 use maud::{Markup, html};
-use quorate_responses::ecs;
-use serde_json::json;
+use quorate_operations::DescribedDefinition;
+use quorate_operations::ecs;
+use quorate_resources::task_definition;
 
-use crate::api::{Result, ecs};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::format::visible;
 use crate::ui::list::{CHARACTERS_MAX, Columns, Kind, List};
@@ -12,25 +13,25 @@ use crate::ui::list::{CHARACTERS_MAX, Columns, Kind, List};
 pub(super) async fn definition(
     cx: &Context,
     service: &ecs::Service,
-) -> Result<ecs::TaskDefinition> {
+) -> Result<DescribedDefinition> {
     // A service with an external deployment controller has its definitions in its task sets.
     if service.task_definition.is_empty() {
-        return Ok(ecs::TaskDefinition::default());
+        return Ok(DescribedDefinition::default());
     }
-    let call = ecs(
-        "DescribeTaskDefinition",
-        json!({"taskDefinition": service.task_definition}),
-    );
+    let call = ecs::DescribeTaskDefinition {
+        task_definition: service.task_definition.clone(),
+        ..Default::default()
+    };
     let found: ecs::DescribeTaskDefinitionResponse = cx.read_if_allowed(call).await?;
     Ok(found.task_definition)
 }
 
 /// The image of each container, on a line of its own.
-pub(super) fn images(definition: &ecs::TaskDefinition) -> Markup {
+pub(super) fn images(definition: &DescribedDefinition) -> Markup {
     html! { @for one in &definition.container_definitions { p { code { (visible(&one.image, CHARACTERS_MAX)) } } } }
 }
 
-pub(super) fn tab(cx: &Context, definition: &ecs::TaskDefinition) -> Markup {
+pub(super) fn tab(cx: &Context, definition: &DescribedDefinition) -> Markup {
     let containers = Columns::of(&definition.container_definitions)
         .with("Container", Kind::Text, |it| &it.name)
         .with("Image", Kind::Prose, |it| &it.image);
@@ -49,7 +50,7 @@ struct Variable<'a> {
     text: &'a str,
 }
 
-fn variables(cx: &Context, definition: &ecs::TaskDefinition) -> Markup {
+fn variables(cx: &Context, definition: &DescribedDefinition) -> Markup {
     let mut rows = Vec::new();
     for one in &definition.container_definitions {
         let values = one
@@ -83,7 +84,7 @@ fn variables(cx: &Context, definition: &ecs::TaskDefinition) -> Markup {
         .show("The task definition sets no variables.")
 }
 
-fn volumes(cx: &Context, definition: &ecs::TaskDefinition) -> Markup {
+fn volumes(cx: &Context, definition: &DescribedDefinition) -> Markup {
     let mut rows = Vec::new();
     for container in &definition.container_definitions {
         for mount in &container.mount_points {
@@ -103,25 +104,20 @@ fn volumes(cx: &Context, definition: &ecs::TaskDefinition) -> Markup {
             true => "Read-only",
             false => "Read and write",
         })
-        .link(|(volume, ..)| is_sticky(volume).then(|| cx.link(&["volumes", &volume.name])));
+        .link(|(volume, ..)| {
+            volume
+                .is_sticky()
+                .then(|| cx.link(&["volumes", &volume.name]))
+        });
     List::new(cx, "Volumes", columns)
         .prefix("volumes.")
         .show("The containers mount no volumes.")
 }
 
-fn is_sticky(volume: &ecs::Volume) -> bool {
-    let docker = &volume.docker_volume_configuration;
-    docker.scope == "shared"
-        && docker
-            .labels
-            .get("quorate.sticky")
-            .is_some_and(|it| it == "true")
-}
-
-fn kind(volume: &ecs::Volume) -> String {
-    if is_sticky(volume) {
+fn kind(volume: &task_definition::Volume) -> String {
+    if volume.is_sticky() {
         "Sticky volume".to_owned()
-    } else if volume.docker_volume_configuration.scope == "shared" {
+    } else if volume.is_shared() {
         "Docker volume on each machine".to_owned()
     } else if let Some(efs) = &volume.efs_volume_configuration {
         format!("File system {}", efs.file_system_id)

@@ -1,12 +1,11 @@
 //! A service's deployments: progress, traffic and the first cause of a failure.
 
 use maud::{Markup, html};
+use quorate_operations::{admin, ecs};
 use quorate_presentation::cause::Cause;
 use quorate_presentation::short;
-use quorate_responses::ecs;
-use serde_json::json;
 
-use crate::api::{Result, ecs, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::pages::tasks;
 use crate::ui::format::{amount, percent, words};
@@ -18,13 +17,12 @@ pub(crate) async fn history(
     cx: &Context,
     service: &str,
 ) -> Result<Vec<ecs::ServiceDeploymentBrief>> {
-    cx.read_all(
-        ecs(
-            "ListServiceDeployments",
-            json!({"cluster": cx.cluster, "service": service, "maxResults": 100}),
-        ),
-        |page: ecs::ListServiceDeploymentsResponse| page.service_deployments,
-    )
+    cx.read_all(ecs::ListServiceDeployments {
+        cluster: cx.cluster.clone(),
+        service: service.to_owned(),
+        max_results: Some(100),
+        ..Default::default()
+    })
     .await
 }
 
@@ -33,11 +31,8 @@ pub(crate) async fn revisions(cx: &Context, arns: &[String]) -> Result<Vec<ecs::
         arns,
         20,
         |found: ecs::DescribeServiceRevisionsResponse| found.service_revisions,
-        |arns| {
-            ecs(
-                "DescribeServiceRevisions",
-                json!({"serviceRevisionArns": arns}),
-            )
+        |arns| ecs::DescribeServiceRevisions {
+            service_revision_arns: arns.to_vec(),
         },
     )
     .await
@@ -66,11 +61,8 @@ impl Deployment {
                 &arns,
                 1,
                 |found: ecs::DescribeServiceDeploymentsResponse| found.service_deployments,
-                |arns| {
-                    ecs(
-                        "DescribeServiceDeployments",
-                        json!({"serviceDeploymentArns": arns}),
-                    )
+                |arns| ecs::DescribeServiceDeployments {
+                    service_deployment_arns: arns.to_vec(),
                 },
             )
             .await?;
@@ -144,13 +136,19 @@ impl Deployment {
             return None;
         }
         let started_by = format!("ecs-svc/{}", short(&self.0.target_service_revision.arn));
-        let search = json!({"serviceName": service.service_name, "startedBy": started_by, "desiredStatus": "STOPPED", "limit": 50});
+        let search = admin::SearchTasks {
+            service_name: Some(service.service_name.clone()),
+            started_by: Some(started_by.clone()),
+            desired_status: Some(admin::DesiredStatus::Stopped),
+            limit: Some(50),
+            ..Default::default()
+        };
         if let Some(cause) = Cause::of_tasks(&tasks::search(cx, search).await.ok()?.0) {
             let output = cx
-                .read_if_allowed(quorate(
-                    "DescribeTaskOutput",
-                    json!({"cluster": cx.cluster, "tasks": [cause.task]}),
-                ))
+                .read_if_allowed(admin::DescribeTaskOutput {
+                    cluster: Some(cx.cluster.clone()),
+                    tasks: vec![cause.task.clone().unwrap_or_default()],
+                })
                 .await;
             return Some(cause.with_output(&output.unwrap_or_default()));
         }

@@ -9,14 +9,14 @@ mod scaling;
 
 use futures::FutureExt as _;
 use maud::{Markup, html};
-use quorate_responses::ecs;
-use quorate_responses::project::PROJECT_TAG;
-use serde_json::json;
+use quorate_operations::ecs;
+use quorate_operations::project::PROJECT_TAG;
+use quorate_operations::{DescribedDefinition, admin};
 
 use self::deployments::Deployment;
 use super::{balancers, chaos, health, logs, placement, task, tasks};
 use crate::actions;
-use crate::api::{Result, ecs};
+use crate::api::Result;
 use crate::context::Context;
 use crate::routes::no_such_page;
 use crate::ui::layout::Page;
@@ -38,10 +38,11 @@ const TABS: &[(&str, &str)] = &[
 ];
 
 pub(crate) async fn describe(cx: &Context, name: &str) -> Result<ecs::Service> {
-    let call = ecs(
-        "DescribeServices",
-        json!({"cluster": cx.cluster, "services": [name], "include": ["TAGS"]}),
-    );
+    let call = ecs::DescribeServices {
+        cluster: cx.cluster.clone(),
+        services: vec![name.to_owned()],
+        include: vec!["TAGS".into()],
+    };
     let services = |found: ecs::DescribeServicesResponse| found.services;
     Ok(cx
         .read_one(call, services, &format!("service {name}"))
@@ -73,17 +74,15 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
         "tasks" => {
             tasks::table(
                 cx,
-                json!({"serviceName": name}),
+                admin::SearchTasks {
+                    service_name: Some(name.to_owned()),
+                    ..Default::default()
+                },
                 empty_state("The service has no matching tasks.", ""),
             )
             .await?
         }
-        "events" => {
-            let columns = Columns::of(&service.events)
-                .with("When", Kind::Time, |it| it.created_at)
-                .with("Event", Kind::Prose, |it| &it.message);
-            List::new(cx, "Events", columns).show("There are no events yet.")
-        }
+        "events" => events(cx, &service),
         "logs" => logs::viewer(cx, "service", name).await,
         "targets" => {
             let empty = empty_state(
@@ -93,7 +92,16 @@ pub(crate) async fn page(cx: &Context, name: &str, tab: &str) -> Result<Page> {
             balancers::targets(cx, &target_groups(&service), empty).await?
         }
         "scaling" => scaling::tab(cx, name).boxed().await?,
-        "placement" => placement::table(cx, json!({"service": name})).await?,
+        "placement" => {
+            placement::table(
+                cx,
+                admin::DescribePlacement {
+                    service: Some(name.to_owned()),
+                    ..Default::default()
+                },
+            )
+            .await?
+        }
         _ => return no_such_page().await,
     };
     let experiments = chaos::running_on(cx, name).boxed().await;
@@ -128,19 +136,20 @@ fn project_link(cx: &Context, service: &ecs::Service) -> Markup {
 /// How a deployment replaces tasks. A sticky volume overrides the percentages.
 fn update_order(
     configuration: &ecs::DeploymentConfiguration,
-    definition: &ecs::TaskDefinition,
+    definition: &DescribedDefinition,
 ) -> String {
     let strategy = crate::ui::format::words(&configuration.strategy);
-    let mut labels = definition
+    if definition
         .volumes
         .iter()
-        .filter_map(|it| it.docker_volume_configuration.labels.get("quorate.sticky"));
-    if labels.any(|it| it == "true") {
+        .any(|volume| volume.has_sticky_label())
+    {
         return format!("{strategy}; each old task stops before its successor starts");
     }
     format!(
         "{strategy}, {}–{}% of the tasks",
-        configuration.minimum_healthy_percent, configuration.maximum_percent
+        configuration.minimum_healthy_percent.unwrap_or(0),
+        configuration.maximum_percent.unwrap_or(0)
     )
 }
 
@@ -165,8 +174,14 @@ async fn overview(
     let replicas = replicas::table(cx, service, &definition).boxed().await;
     let configuration = &service.deployment_configuration;
     let breaker = match (
-        configuration.deployment_circuit_breaker.enable,
-        configuration.deployment_circuit_breaker.rollback,
+        configuration
+            .deployment_circuit_breaker
+            .as_ref()
+            .is_some_and(|breaker| breaker.enable),
+        configuration
+            .deployment_circuit_breaker
+            .as_ref()
+            .is_some_and(|breaker| breaker.rollback),
     ) {
         (true, true) => "On, with rollback",
         (true, false) => "On",
@@ -199,4 +214,11 @@ async fn overview(
         (charts)
         div.columns { (card("Details", "", details)) (card("Recent events", all_events, events)) }
     }
+}
+
+fn events(cx: &Context, service: &ecs::Service) -> Markup {
+    let columns = Columns::of(&service.events)
+        .with("When", Kind::Time, |it| it.created_at)
+        .with("Event", Kind::Prose, |it| &it.message);
+    List::new(cx, "Events", columns).show("There are no events yet.")
 }

@@ -1,11 +1,11 @@
 //! The replicas of a stateful service, on the service's overview.
 
 use maud::Markup;
+use quorate_operations::DescribedDefinition;
+use quorate_operations::{admin, ecs};
 use quorate_resources::stateful::LABEL;
-use quorate_responses::{admin, ecs};
-use serde_json::json;
 
-use crate::api::{Result, quorate};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::list::{Columns, Kind, List};
 
@@ -13,16 +13,16 @@ use crate::ui::list::{Columns, Kind, List};
 pub(super) async fn table(
     cx: &Context,
     service: &ecs::Service,
-    definition: &ecs::TaskDefinition,
+    definition: &DescribedDefinition,
 ) -> Result<Markup> {
     let mut containers = definition.container_definitions.iter();
     if !containers.any(|it| it.docker_labels.get(LABEL).is_some_and(|it| it == "true")) {
         return Ok(Markup::default());
     }
-    let call = quorate(
-        "DescribeReplicas",
-        json!({"cluster": cx.cluster, "service": service.service_name}),
-    );
+    let call = admin::DescribeReplicas {
+        cluster: Some(cx.cluster.clone()),
+        service: service.service_name.clone(),
+    };
     let list: admin::ReplicaList = cx.read(call).await?;
     let columns = Columns::of(&list.replicas)
         .with("Replica", Kind::Text, |it| &it.host)

@@ -1,46 +1,43 @@
 //! A service's autoscaling: its limits, policies and activities.
 
 use maud::{Markup, html};
+use quorate_operations::WithJson;
+use quorate_operations::autoscaling;
 use quorate_presentation::scaling::tracked;
-use quorate_responses::autoscaling;
-use serde_json::json;
 
-use crate::api::{Result, call};
+use crate::api::Result;
 use crate::context::Context;
 use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{card, empty_state, facts, shell};
 
 pub(super) async fn tab(cx: &Context, name: &str) -> Result<Markup> {
     let id = format!("service/{}/{name}", cx.cluster);
-    let of_service = |operation| {
-        call(
-            "application-autoscaling",
-            operation,
-            json!({"ServiceNamespace": "ecs", "ResourceId": id}),
-        )
+
+    let targets = autoscaling::DescribeScalableTargets {
+        service_namespace: "ecs".into(),
+        resource_ids: vec![id.clone()],
+        ..Default::default()
     };
-    let targets = call(
-        "application-autoscaling",
-        "DescribeScalableTargets",
-        json!({"ServiceNamespace": "ecs", "ResourceIds": [id]}),
-    );
     let targets: autoscaling::DescribeScalableTargetsResponse = cx.read_if_allowed(targets).await?;
     let Some(target) = targets.scalable_targets.first() else {
         return Ok(no_scaling_card(cx, name));
     };
     let (policies, scheduled, activities) = futures::try_join!(
-        cx.read_all(
-            of_service("DescribeScalingPolicies"),
-            |page: autoscaling::DescribeScalingPoliciesResponse| page.scaling_policies
-        ),
-        cx.read_all(
-            of_service("DescribeScheduledActions"),
-            |page: autoscaling::DescribeScheduledActionsResponse| page.scheduled_actions
-        ),
-        cx.read_all(
-            of_service("DescribeScalingActivities"),
-            |page: autoscaling::DescribeScalingActivitiesResponse| page.scaling_activities
-        ),
+        cx.read_all(autoscaling::DescribeScalingPolicies {
+            service_namespace: "ecs".into(),
+            resource_id: id.clone(),
+            ..Default::default()
+        }),
+        cx.read_all(autoscaling::DescribeScheduledActions {
+            service_namespace: "ecs".into(),
+            resource_id: id.clone(),
+            ..Default::default()
+        }),
+        cx.read_all(autoscaling::DescribeScalingActivities {
+            service_namespace: "ecs".into(),
+            resource_id: id.clone(),
+            ..Default::default()
+        }),
     )?;
     let state = &target.suspended_state;
     let suspended = [
@@ -100,8 +97,8 @@ fn no_scaling_card(cx: &Context, name: &str) -> Markup {
 }
 
 fn action_columns(
-    scheduled: &[autoscaling::ScheduledAction],
-) -> Columns<'_, autoscaling::ScheduledAction> {
+    scheduled: &[WithJson<autoscaling::ScheduledAction>],
+) -> Columns<'_, WithJson<autoscaling::ScheduledAction>> {
     Columns::of(scheduled)
         .with("Action", Kind::Text, |it| &it.scheduled_action_name)
         .with("When", Kind::Code, |it| {

@@ -3,16 +3,15 @@
 use quorate_resources::extensions::{
     CAPABILITY, Extensions, LABEL, OFFLINE_RESTART_LABEL, SEED_LABEL, WRITERS_LABEL,
 };
-use serde_json::{Map, Value};
+use quorate_resources::task_definition::TaskDefinition;
 
-use super::features::items;
 use super::{DefinitionError, DefinitionSpec};
 use crate::image_use::split_image;
 
 impl DefinitionSpec {
     pub(super) fn read_extensions(
         &mut self,
-        document: &Map<String, Value>,
+        definition: &TaskDefinition,
     ) -> Result<(), DefinitionError> {
         let mut needs_capability = false;
         for container in &self.containers {
@@ -33,17 +32,14 @@ impl DefinitionSpec {
             })?;
             needs_capability |= parsed.needs_capability();
         }
-        for volume in items(document.get("volumes")) {
-            let (name, labels) = (
-                volume["name"].as_str().unwrap_or_default(),
-                &volume["dockerVolumeConfiguration"]["labels"],
-            );
+        for volume in &definition.volumes {
+            let name = &volume.name;
             let invalid = |label, what| {
                 Err(DefinitionError::Task(format!(
                     "The label {label} of volume '{name}' must be {what}."
                 )))
             };
-            match labels[SEED_LABEL].as_str() {
+            match volume.label(SEED_LABEL) {
                 Some(image) if split_image(image).is_some() && image.contains('@') => {
                     self.seed_images.push(image.to_owned());
                 }
@@ -55,7 +51,7 @@ impl DefinitionSpec {
                 }
                 None => {}
             }
-            match labels[WRITERS_LABEL].as_str() {
+            match volume.label(WRITERS_LABEL) {
                 Some("many") => self.multi_writer_volumes.push(name.to_owned()),
                 Some(_) => return invalid(WRITERS_LABEL, "'many'"),
                 None => {}
@@ -83,12 +79,4 @@ impl DefinitionSpec {
             .map(|it| &it.image)
             .chain(&self.seed_images)
     }
-}
-
-/// Whether the labels request a sub-path mount. A sub-path is mounted by its host path, which another container could replace with a link.
-pub(super) fn has_sub_paths(labels: &Value) -> bool {
-    labels[LABEL]
-        .as_str()
-        .and_then(|text| serde_json::from_str::<Extensions>(text).ok())
-        .is_some_and(|it| !it.sub_paths.is_empty())
 }

@@ -1,5 +1,5 @@
 //! What a task definition asks for beyond [`DefinitionSpec`](super::DefinitionSpec): which agent capabilities it needs, which members are
-//! refused or not applied, and the members that are passed to agents as JSON.
+//! refused or not applied, and the members that are passed to agents.
 //!
 //! Features are derived from the stored document and are not replicated, so they also cover definitions that an older release registered.
 //! `apply` reads `completes_within`, `read_only_volumes`, `local_data`, `written_data` and `profile`, so a change to how those are derived needs a new
@@ -13,22 +13,22 @@ use quorate_resources::extensions::{
     FOLLOW_DATA_LABEL, LABEL,
 };
 use quorate_resources::profile::{self, Profile};
+use quorate_resources::task_definition::{
+    ContainerDefinition, ContainerOptions, LogConfiguration, PortMapping, TaskDefinition,
+    TaskOptions, Volume,
+};
+use serde::Serialize;
 use serde_json::{Map, Value};
 
 pub use super::FeatureCache;
-pub use super::mounts::local_data;
-use super::mounts::{is_read_only, mounted_volumes, s3_files_as_efs};
+use super::NetworkMode;
+pub use super::mounts::{local_data, written_data};
 use super::privileges::{self, Roles};
-use super::{PORTS_MAX, PortSpec, Protocol};
+use super::{PORTS_MAX, PortSpec};
 use crate::monitoring::{AWSLOGS_CAPABILITY, Awslogs};
 
-/// The label that makes a shared Docker volume sticky.
-pub const STICKY_LABEL: &str = "quorate.sticky";
 /// The attribute of an agent that can read `environmentFiles` and FireLens configuration from S3.
 pub const S3_CAPABILITY: &str = "ecs.capability.env-files.s3";
-
-/// The member of a definition, and of a task's overrides, that limits what the task may write.
-pub const STORAGE: &str = "ephemeralStorage";
 
 const DOCKER_OPTIONS: &str = "quorate.capability.docker-options";
 const VOLUMES: &str = "quorate.capability.volumes";
@@ -43,45 +43,19 @@ const TASK_CGROUP: &str = "quorate.capability.task-cgroup";
 /// Every Docker agent has this attribute, including those of the first release.
 const DOCKER: &str = "com.amazonaws.ecs.capability.logging-driver.json-file";
 
-/// Task members that agents apply, each with the capability attribute that it requires.
-const TASK_MEMBERS: &[(&str, &str)] = &[("ipcMode", NAMESPACES), ("pidMode", NAMESPACES)];
-
-/// Container members that agents apply, each with the capability attribute that it requires.
-const CONTAINER_MEMBERS: &[(&str, &str)] = &[
-    ("dependsOn", "ecs.capability.container-ordering"),
-    ("disableNetworking", DOCKER_OPTIONS),
-    ("dnsSearchDomains", DOCKER_OPTIONS),
-    ("dnsServers", DOCKER_OPTIONS),
-    ("dockerSecurityOptions", DOCKER_OPTIONS),
-    ("environmentFiles", S3_CAPABILITY),
-    ("extraHosts", DOCKER_OPTIONS),
-    ("firelensConfiguration", "quorate.capability.firelens"),
-    ("interactive", DOCKER_OPTIONS),
-    ("links", DOCKER_OPTIONS),
-    ("linuxParameters", DOCKER_OPTIONS),
-    ("mountPoints", VOLUMES),
-    ("pseudoTerminal", DOCKER_OPTIONS),
-    ("repositoryCredentials", REGISTRY_CREDENTIALS),
-    ("restartPolicy", "ecs.capability.container-restart-policy"),
-    ("secrets", SECRETS),
-    ("systemControls", DOCKER_OPTIONS),
-    ("ulimits", "quorate.capability.ulimits"),
-    ("volumesFrom", VOLUMES),
-];
-
 /// Members of a task that have no meaning on these machines.
-pub const UNSUPPORTED_TASK_MEMBERS: &[&str] = &[
+pub const UNSUPPORTED_TASK_MEMBERS: [&str; 3] = [
     "inferenceAccelerators",
     "proxyConfiguration",
     "trustedExecutionConfiguration",
 ];
 /// Members of a container that have no meaning on these machines.
-pub const UNSUPPORTED_CONTAINER_MEMBERS: &[&str] = &["credentialSpecs"];
+pub const UNSUPPORTED_CONTAINER_MEMBERS: [&str; 1] = ["credentialSpecs"];
 /// Members of a mounted volume that have no meaning on these machines.
-pub const UNSUPPORTED_VOLUME_MEMBERS: &[&str] = &["fsxWindowsFileServerVolumeConfiguration"];
+pub const UNSUPPORTED_VOLUME_MEMBERS: [&str; 1] = ["fsxWindowsFileServerVolumeConfiguration"];
 /// Members of a task that are accepted and that no agent applies, or only if they name a role that exists.
-pub const UNAPPLIED_TASK_MEMBERS: &[&str] =
-    &["enableFaultInjection", "executionRoleArn", "taskRoleArn"];
+pub const UNAPPLIED_TASK_MEMBERS: [&str; 3] =
+    ["enableFaultInjection", "executionRoleArn", "taskRoleArn"];
 
 /// The features of one task definition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -96,8 +70,8 @@ pub struct Features {
     pub read_only_volumes: Vec<String>,
     /// See [`local_data`]. Empty if the definition says that it does not follow its data.
     pub local_data: Vec<String>,
-    /// `volumes`, `pidMode`, `ipcMode` and `ephemeralStorage` as a JSON object; empty if none is set.
-    pub task_json: String,
+    /// The members of the task that the agent applies.
+    pub options: TaskOptions,
     /// The features of each container, in the definition's order.
     pub containers: Vec<ContainerFeatures>,
     /// Its task role and execution role.
@@ -117,8 +91,8 @@ pub struct Features {
 /// The features of one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContainerFeatures {
-    /// The members that the agent applies, as a JSON object with ECS's names; empty if none is set.
-    pub json: String,
+    /// The members that the agent applies.
+    pub options: ContainerOptions,
     /// The ports of every `containerPortRange`, one by one, up to the first that exceeds [`PORTS_MAX`].
     pub range_ports: Vec<PortSpec>,
     /// Every `valueFrom` and `credentialsParameter`.
@@ -134,65 +108,61 @@ pub struct ContainerFeatures {
 }
 
 impl Features {
-    /// Reads the document of a registered definition. Members of the wrong type count as absent.
+    /// Derives the features of a definition.
     #[must_use]
-    pub fn of(document: &Map<String, Value>) -> Self {
+    pub fn of(definition: &TaskDefinition) -> Self {
+        let containers = &definition.container_definitions;
+        let host_access = privileges::host_access(definition);
         let mut features = Self {
-            roles: Roles::of(document),
-            host_access: privileges::host_access(document),
-            is_confined: privileges::is_confined(document),
+            roles: Roles::of(definition),
+            is_confined: privileges::is_confined(definition, &host_access),
+            host_access,
+            profile: Profile::parse(definition.main_label(profile::LABEL)),
+            written_data: written_data(definition),
             ..Self::default()
         };
-        let containers = items(document.get("containerDefinitions"));
-        features.profile = containers
-            .first()
-            .and_then(|it| Profile::parse(it["dockerLabels"][profile::LABEL].as_str()));
-        features.refuse_first(document, UNSUPPORTED_TASK_MEMBERS);
-        for container in containers.iter().filter_map(Value::as_object) {
-            let container = features.read_container(container);
-            features.containers.push(container);
+        if containers.is_empty() {
+            features.refuse("A task definition that cannot be read".to_owned());
         }
-        let mut passed = features.take_members(document, TASK_MEMBERS);
-        if document.get("ipcMode").is_some_and(|mode| mode == "none") {
-            features
-                .best_effort
-                .insert("ipcMode none".into(), Some(NAMESPACES));
-            passed.insert("ipcMode".into(), "none".into());
-        }
-        features.drop_large_ranges(document);
-        let mounted = mounted_volumes(document).into_iter();
-        let mounted: Vec<Value> = mounted.map(|volume| features.read_volume(volume)).collect();
-        if !mounted.is_empty() {
-            passed.insert("volumes".into(), mounted.into());
-        }
-        if let Some(storage) = document.get(STORAGE).filter(|it| is_set(it)) {
-            features.best_effort.insert(
-                STORAGE.into(),
-                Some(quorate_resources::extensions::STORAGE_LIMIT_CAPABILITY),
-            );
-            passed.insert(STORAGE.into(), storage.clone());
-        }
-        features.task_json = json_text(passed);
+        let unsupported = [
+            &definition.inference_accelerators,
+            &definition.proxy_configuration,
+            &definition.trusted_execution_configuration,
+        ];
+        features.refuse_first(UNSUPPORTED_TASK_MEMBERS, unsupported.map(is_set));
+        features.containers = containers
+            .iter()
+            .map(|container| features.read_container(container))
+            .collect();
+        features.drop_large_ranges(definition);
+        features.options = features.read_task_options(definition);
         if containers
             .iter()
-            .all(|it| it["dockerLabels"][FOLLOW_DATA_LABEL] != "false")
+            .all(|container| container.label(FOLLOW_DATA_LABEL) != Some("false"))
         {
-            features.local_data = local_data(document);
+            features.local_data = local_data(definition);
         }
-        features.written_data = super::mounts::written_data(document);
-        let sticky = features.sticky_volumes.iter();
-        let read_only = sticky.filter(|name| is_read_only(containers, name));
+        let read_only = features
+            .sticky_volumes
+            .iter()
+            .filter(|name| definition.is_read_only(name));
         features.read_only_volumes = read_only.cloned().collect();
-        for member in set_members(document, UNAPPLIED_TASK_MEMBERS) {
-            features.best_effort.insert(member.into(), None);
+        let unapplied = [
+            definition.enable_fault_injection,
+            features.roles.execution.is_some(),
+            features.roles.task.is_some(),
+        ];
+        for (member, is_set) in UNAPPLIED_TASK_MEMBERS.into_iter().zip(unapplied) {
+            if is_set {
+                features.best_effort.insert(member.into(), None);
+            }
         }
-        if containers.len() > 1 && set_members(document, &["cpu", "memory"]).next().is_some() {
+        if containers.len() > 1 && !(definition.cpu.is_empty() && definition.memory.is_empty()) {
             let what = "cpu and memory as one limit for all containers";
             features.best_effort.insert(what.into(), Some(TASK_CGROUP));
         }
-        let platform = document.get("runtimePlatform");
-        let family = platform.and_then(|platform| platform["operatingSystemFamily"].as_str());
-        if let Some(family) = family.filter(|family| *family != "LINUX") {
+        let family = &definition.runtime_platform.operating_system_family;
+        if !matches!(family.as_str(), "" | "LINUX") {
             features.refuse(format!("operatingSystemFamily {family}"));
         }
         features
@@ -207,126 +177,173 @@ impl Features {
             .collect()
     }
 
-    fn read_container(&mut self, container: &Map<String, Value>) -> ContainerFeatures {
-        self.refuse_first(container, UNSUPPORTED_CONTAINER_MEMBERS);
-        let resources = items(container.get("resourceRequirements")).iter();
-        if let Some(kind) = resources
-            .filter_map(|one| one["type"].as_str())
-            .find(|kind| *kind != "GPU")
-        {
-            self.refuse(format!("{kind} in resourceRequirements"));
+    fn read_task_options(&mut self, definition: &TaskDefinition) -> TaskOptions {
+        if definition.ipc_mode == "none" {
+            self.best_effort
+                .insert("ipcMode none".into(), Some(NAMESPACES));
         }
-        for member in set_members(container, &["hostname", "readonlyRootFilesystem"]) {
-            self.best_effort.insert(member.into(), Some(DOCKER));
+        if !matches!(definition.ipc_mode.as_str(), "" | "none") || !definition.pid_mode.is_empty() {
+            self.require(NAMESPACES);
         }
-        if container
-            .get("dockerLabels")
-            .is_some_and(|all| is_set(&all[LABEL]))
+        if definition.ephemeral_storage.is_some() {
+            self.best_effort.insert(
+                "ephemeralStorage".into(),
+                Some(quorate_resources::extensions::STORAGE_LIMIT_CAPABILITY),
+            );
+        }
+        TaskOptions {
+            ipc_mode: definition.ipc_mode.clone(),
+            pid_mode: definition.pid_mode.clone(),
+            ephemeral_storage: definition.ephemeral_storage.clone().unwrap_or_default(),
+            volumes: definition
+                .mounted_volumes()
+                .map(|volume| self.read_volume(volume))
+                .collect(),
+            ..TaskOptions::default()
+        }
+    }
+
+    fn read_container(&mut self, container: &ContainerDefinition) -> ContainerFeatures {
+        self.refuse_first(
+            UNSUPPORTED_CONTAINER_MEMBERS,
+            [says_something(&container.credential_specs)],
+        );
+        if let Some(other) = container
+            .resource_requirements
+            .iter()
+            .find(|one| one.r#type != "GPU")
         {
+            self.refuse(format!("{} in resourceRequirements", other.r#type));
+        }
+        if !container.hostname.is_empty() {
+            self.best_effort.insert("hostname".into(), Some(DOCKER));
+        }
+        if container.readonly_root_filesystem {
+            self.best_effort
+                .insert("readonlyRootFilesystem".into(), Some(DOCKER));
+        }
+        if container.label(LABEL).is_some_and(|text| !text.is_empty()) {
             self.best_effort.insert(LABEL.into(), Some(CAPABILITY));
         }
-        let mut passed = self.take_members(container, CONTAINER_MEMBERS);
-        passed.extend(
-            container
-                .get_key_value("startTimeout")
-                .map(|(name, value)| (name.clone(), value.clone())),
-        );
-        let log = container.get("logConfiguration");
-        let awslogs = log.and_then(|log| self.read_log_configuration(log, &mut passed));
-        let passed = Value::Object(passed);
-        if passed["firelensConfiguration"]["options"]["config-file-type"] == "s3" {
+        let mut options = self.read_container_options(container);
+        let awslogs = container
+            .log_configuration
+            .as_ref()
+            .and_then(|log| self.read_log_configuration(log, &mut options));
+        if options
+            .firelens_configuration
+            .as_ref()
+            .is_some_and(|router| router.s3_file().is_some())
+        {
             self.require(S3_CAPABILITY);
         }
-        let mut names = texts(&passed["secrets"], "name");
-        if names.any(|name| name.starts_with('/')) {
-            self.require(SECRET_FILES);
+        for secret in &options.secrets {
+            if secret.is_file() {
+                self.require(SECRET_FILES);
+            }
+            if secret.name.starts_with(ARGUMENT_PREFIX) || secret.name.ends_with(BASE64_SUFFIX) {
+                self.require(ARGUMENTS_CAPABILITY);
+            }
         }
-        if texts(&passed["secrets"], "name")
-            .any(|name| name.starts_with(ARGUMENT_PREFIX) || name.ends_with(BASE64_SUFFIX))
-        {
-            self.require(ARGUMENTS_CAPABILITY);
-        }
-        let secrets = texts(&passed["secrets"], "valueFrom")
-            .chain(texts(
-                &passed["logConfiguration"]["secretOptions"],
-                "valueFrom",
-            ))
-            .chain(passed["repositoryCredentials"]["credentialsParameter"].as_str());
-        let waits = ["dependsOn", "links", "volumesFrom"].map(|member| is_set(&passed[member]));
+        let waits_for_none = options.depends_on.is_empty()
+            && options.links.is_empty()
+            && options.volumes_from.is_empty();
         ContainerFeatures {
-            secrets: secrets.map(str::to_owned).collect(),
+            secrets: options.secret_references().cloned().collect(),
             awslogs,
-            extensions: Extensions::parse(
-                container
-                    .get("dockerLabels")
-                    .and_then(|all| all[LABEL].as_str()),
-            ),
-            range_ports: items(container.get("portMappings"))
+            extensions: container.extensions(),
+            range_ports: container
+                .port_mappings
                 .iter()
                 .flat_map(range_ports)
                 .take(PORTS_MAX + 1)
                 .collect(),
-            pins_image: container
-                .get("versionConsistency")
-                .is_none_or(|value| value != "disabled"),
-            has_dependencies: waits.contains(&true)
-                || passed["logConfiguration"]["logDriver"] == "awsfirelens",
-            json: passed
-                .as_object()
-                .cloned()
-                .map(json_text)
-                .unwrap_or_default(),
+            pins_image: container.version_consistency != "disabled",
+            has_dependencies: !waits_for_none || options.uses_firelens(),
+            options,
         }
     }
 
-    /// Adds to `passed` what agents get. The first release ignored the configuration, so it never keeps a task from being placed.
+    /// The members that agents apply. Each is listed with the capability attribute that it requires.
+    fn read_container_options(&mut self, container: &ContainerDefinition) -> ContainerOptions {
+        let restart_policy = container
+            .restart_policy
+            .clone()
+            .filter(|policy| policy.enabled);
+        ContainerOptions {
+            depends_on: self.take(&container.depends_on, "ecs.capability.container-ordering"),
+            disable_networking: self.take(&container.disable_networking, DOCKER_OPTIONS),
+            dns_search_domains: self.take(&container.dns_search_domains, DOCKER_OPTIONS),
+            dns_servers: self.take(&container.dns_servers, DOCKER_OPTIONS),
+            docker_security_options: self.take(&container.docker_security_options, DOCKER_OPTIONS),
+            environment_files: self.take(&container.environment_files, S3_CAPABILITY),
+            extra_hosts: self.take(&container.extra_hosts, DOCKER_OPTIONS),
+            firelens_configuration: self.take(
+                &container.firelens_configuration,
+                "quorate.capability.firelens",
+            ),
+            interactive: self.take(&container.interactive, DOCKER_OPTIONS),
+            links: self.take(&container.links, DOCKER_OPTIONS),
+            linux_parameters: self.take(&container.linux_parameters, DOCKER_OPTIONS),
+            mount_points: self.take(&container.mount_points, VOLUMES),
+            pseudo_terminal: self.take(&container.pseudo_terminal, DOCKER_OPTIONS),
+            repository_credentials: self
+                .take(&container.repository_credentials, REGISTRY_CREDENTIALS),
+            restart_policy: self.take(&restart_policy, "ecs.capability.container-restart-policy"),
+            secrets: self.take(&container.secrets, SECRETS),
+            start_timeout: container
+                .start_timeout
+                .and_then(|seconds| seconds.try_into().ok())
+                .unwrap_or(0),
+            system_controls: self.take(&container.system_controls, DOCKER_OPTIONS),
+            ulimits: self.take(&container.ulimits, "quorate.capability.ulimits"),
+            volumes_from: self.take(&container.volumes_from, VOLUMES),
+            ..ContainerOptions::default()
+        }
+    }
+
+    /// Adds to `options` what agents get. A log configuration never keeps a task from being placed.
     fn read_log_configuration(
         &mut self,
-        log: &Value,
-        passed: &mut Map<String, Value>,
+        log: &LogConfiguration,
+        options: &mut ContainerOptions,
     ) -> Option<Awslogs> {
-        let (driver, options) = (log["logDriver"].as_str()?, &log["options"]);
-        let member = format!("logConfiguration {driver}");
-        if driver != "awslogs" {
+        let member = format!("logConfiguration {}", log.log_driver);
+        if log.log_driver != "awslogs" {
             self.best_effort.insert(member, Some(LOG_DRIVERS));
-            passed.insert("logConfiguration".into(), log.clone());
+            options.log_configuration = Some(log.clone());
             return None;
         }
         self.best_effort.insert(member, Some(AWSLOGS_CAPABILITY));
-        let names = options
-            .as_object()
-            .into_iter()
-            .flat_map(Map::keys)
-            .map(String::as_str);
-        for name in names
-            .filter(|name| !Awslogs::OPTIONS.contains(name))
-            .chain(texts(&log["secretOptions"], "name"))
-        {
+        let unknown = log
+            .options
+            .keys()
+            .filter(|name| !Awslogs::OPTIONS.contains(&name.as_str()));
+        for name in unknown.chain(log.secret_options.iter().map(|secret| &secret.name)) {
             self.best_effort
                 .insert(format!("the awslogs option {name}"), None);
         }
-        passed.extend(
-            Awslogs::multiline_pattern(options)
-                .map(|pattern| ("multilinePattern".into(), pattern.into())),
-        );
-        passed.insert("isAwslogs".into(), true.into());
-        Some(Awslogs::of(options))
+        options.multiline_pattern = Awslogs::multiline_pattern(&log.options).unwrap_or_default();
+        options.is_awslogs = true;
+        Some(Awslogs::of(&log.options))
     }
 
     /// With `host` and `awsvpc` a container can listen on a port that is not mapped, so it runs without ranges that are too large to record.
-    fn drop_large_ranges(&mut self, document: &Map<String, Value>) {
-        let mappings = items(document.get("containerDefinitions"))
+    fn drop_large_ranges(&mut self, definition: &TaskDefinition) {
+        let mappings = definition
+            .container_definitions
             .iter()
-            .flat_map(|one| items(one.get("portMappings")));
-        let single = mappings.filter(|one| is_set(&one["containerPort"])).count();
+            .flat_map(|one| &one.port_mappings);
+        let single = mappings.filter(|one| one.container_port.is_some()).count();
         let of_ranges: usize = self
             .containers
             .iter()
             .map(|one| one.range_ports.len())
             .sum();
-        let needs_no_mapping = document
-            .get("networkMode")
-            .is_some_and(|mode| mode == "host" || mode == "awsvpc");
+        let needs_no_mapping = matches!(
+            definition.network_mode,
+            Some(NetworkMode::Host | NetworkMode::Awsvpc)
+        );
         if needs_no_mapping && of_ranges > 0 && single + of_ranges > PORTS_MAX {
             self.containers
                 .iter_mut()
@@ -339,73 +356,65 @@ impl Features {
     }
 
     /// Returns the volume as agents get it.
-    fn read_volume(&mut self, volume: &Value) -> Value {
-        if let Some(members) = volume.as_object() {
-            self.refuse_first(members, UNSUPPORTED_VOLUME_MEMBERS);
-        }
-        if volume["configuredAtLaunch"] == true {
+    fn read_volume(&mut self, volume: &Volume) -> Volume {
+        self.refuse_first(
+            UNSUPPORTED_VOLUME_MEMBERS,
+            [is_set(&volume.fsx_windows_file_server_volume_configuration)],
+        );
+        if volume.configured_at_launch {
             self.best_effort.insert(
                 "managedEBSVolume settings (the volume is on the instance's disk)".into(),
                 None,
             );
         }
         let mut volume = volume.clone();
-        if let Some(s3) = volume
-            .get("s3filesVolumeConfiguration")
-            .filter(|s3| is_set(s3))
-            .cloned()
-        {
-            if is_set(&s3["transitEncryptionPort"]) {
+        if let Some(s3) = &volume.s3files_volume_configuration {
+            if s3.transit_encryption_port.is_some() {
                 self.best_effort
                     .insert("S3 Files transitEncryptionPort".into(), None);
             }
-            volume["efsVolumeConfiguration"] = s3_files_as_efs(&s3);
+            volume.efs_volume_configuration = Some(s3.to_efs());
         }
-        let docker = &volume["dockerVolumeConfiguration"];
-        if docker["scope"] == "shared" && docker["labels"][STICKY_LABEL] == "true" {
-            self.sticky_volumes
-                .extend(volume["name"].as_str().map(str::to_owned));
+        if volume.is_sticky() {
+            self.sticky_volumes.push(volume.name.clone());
         }
-        let efs = &volume["efsVolumeConfiguration"];
-        let access_point = efs["authorizationConfig"]["accessPointId"]
-            .as_str()
-            .filter(|id| !id.is_empty());
-        if let Some(id) = access_point.or(efs["fileSystemId"].as_str()) {
+        if let Some(efs) = &volume.efs_volume_configuration {
+            let access_point = &efs.authorization_config.access_point_id;
+            let id = if access_point.is_empty() {
+                &efs.file_system_id
+            } else {
+                access_point
+            };
             self.require(&format!("quorate.efs.{id}"));
-        }
-        if efs["transitEncryption"] == "ENABLED" || efs["authorizationConfig"]["iam"] == "ENABLED" {
-            self.best_effort
-                .insert("EFS transitEncryption and iam".into(), None);
+            if efs.transit_encryption == "ENABLED" || efs.authorization_config.iam == "ENABLED" {
+                self.best_effort
+                    .insert("EFS transitEncryption and iam".into(), None);
+            }
         }
         volume
     }
 
-    /// Copies the `members` that are set, and requires their attributes.
-    fn take_members(
+    /// Copies a member and requires `attribute`, unless the member asks for nothing.
+    fn take<T: Clone + Default + PartialEq + Serialize>(
         &mut self,
-        object: &Map<String, Value>,
-        members: &[(&str, &str)],
-    ) -> Map<String, Value> {
-        let mut taken = Map::new();
-        for (member, attribute) in members {
-            if let Some(value) = object
-                .get(*member)
-                .filter(|value| asks_for_something(member, value))
-            {
-                self.require(attribute);
-                taken.insert((*member).to_owned(), value.clone());
-            }
+        member: &T,
+        attribute: &str,
+    ) -> T {
+        if !says_something(member) {
+            return T::default();
         }
-        taken
+        self.require(attribute);
+        member.clone()
     }
 
     fn require(&mut self, attribute: &str) {
         self.required_attributes.insert(attribute.to_owned());
     }
 
-    fn refuse_first(&mut self, object: &Map<String, Value>, members: &[&'static str]) {
-        if let Some(member) = set_members(object, members).next() {
-            self.refuse(format!("{member} of the task definition"));
+    /// Refuses the first of `members` that is set.
+    fn refuse_first<const N: usize>(&mut self, members: [&str; N], are_set: [bool; N]) {
+        if let Some(place) = are_set.iter().position(|is_set| *is_set) {
+            self.refuse(format!("{} of the task definition", members[place]));
         }
     }
 
@@ -435,12 +444,9 @@ pub fn set_members<'a>(
     members.filter(|member| object.get(*member).is_some_and(is_set))
 }
 
-fn asks_for_something(member: &str, value: &Value) -> bool {
-    match member {
-        "restartPolicy" => value["enabled"] == true,
-        "ipcMode" if value == "none" => false,
-        _ => is_set(value),
-    }
+/// [`is_set`] for a typed member.
+pub fn says_something<T: Default + PartialEq + Serialize>(member: &T) -> bool {
+    !quorate_resources::is_default(member) && is_set(&quorate_resources::without_nulls(member))
 }
 
 /// Parses `FIRST-LAST`.
@@ -450,15 +456,9 @@ pub(super) fn parse_port_range(text: &str) -> Option<std::ops::RangeInclusive<u1
     (0 < first && first <= last).then_some(first..=last)
 }
 
-fn range_ports(mapping: &Value) -> impl Iterator<Item = PortSpec> + use<> {
-    let range = mapping["containerPortRange"]
-        .as_str()
-        .and_then(parse_port_range);
-    let protocol = if mapping["protocol"] == "udp" {
-        Protocol::Udp
-    } else {
-        Protocol::Tcp
-    };
+fn range_ports(mapping: &PortMapping) -> impl Iterator<Item = PortSpec> + use<> {
+    let range = parse_port_range(&mapping.container_port_range);
+    let protocol = mapping.protocol.unwrap_or_default();
     range
         .into_iter()
         .flatten()
@@ -470,24 +470,6 @@ fn range_ports(mapping: &Value) -> impl Iterator<Item = PortSpec> + use<> {
         })
 }
 
-pub(super) fn items(list: Option<&Value>) -> &[Value] {
-    list.and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-/// The string `member` of each element of a list.
-pub(super) fn texts<'a>(list: &'a Value, member: &'a str) -> impl Iterator<Item = &'a str> {
-    items(Some(list))
-        .iter()
-        .filter_map(move |item| item[member].as_str())
-}
-
-fn json_text(members: Map<String, Value>) -> String {
-    if members.is_empty() {
-        return String::new();
-    }
-    Value::Object(members).to_string()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -495,7 +477,7 @@ mod tests {
     use super::*;
 
     fn features(document: &Value) -> Features {
-        Features::of(document.as_object().unwrap())
+        Features::of(&serde_json::from_value(document.clone()).unwrap())
     }
 
     #[test]
@@ -511,8 +493,8 @@ mod tests {
         assert!(found.required_attributes.is_empty(), "{found:?}");
         assert!(found.containers[0].range_ports.is_empty(), "{found:?}");
         assert_eq!(
-            (found.unsupported, found.containers[0].json.as_str()),
-            (None, "")
+            (found.unsupported, &found.containers[0].options),
+            (None, &ContainerOptions::default())
         );
     }
 

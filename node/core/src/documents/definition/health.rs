@@ -2,6 +2,7 @@
 //!
 //! The ranges and defaults come from ECS's `HealthCheck` type. Agents run the checks.
 
+use quorate_resources::task_definition;
 use serde::{Deserialize, Serialize};
 
 // ECS's minimum, maximum and default for each member, in seconds or attempts.
@@ -25,44 +26,30 @@ pub struct HealthCheck {
     pub start_period_s: u64,
 }
 
-/// The `healthCheck` member of a container definition, before validation.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct RawHealthCheck {
-    #[serde(default)]
-    command: Vec<String>,
-    interval: Option<i64>,
-    timeout: Option<i64>,
-    retries: Option<i64>,
-    start_period: Option<i64>,
-}
-
-impl RawHealthCheck {
-    /// `NONE` is Docker's way to say that nothing is checked.
-    pub(super) fn is_disabled(&self) -> bool {
-        self.command == ["NONE"]
-    }
-
-    /// Validates the check as ECS does. ECS accepts a bare command, which runs as `CMD`.
-    pub(super) fn into_check(mut self) -> Result<HealthCheck, String> {
-        let is_known = matches!(
-            self.command.first().map(String::as_str),
+impl HealthCheck {
+    /// Validates a definition's check as ECS does. A bare command runs as `CMD`, and `NONE` is Docker's word for no check.
+    pub(super) fn of(stated: &task_definition::HealthCheck) -> Result<Option<Self>, String> {
+        let mut command = stated.command.clone();
+        if command == ["NONE"] {
+            return Ok(None);
+        }
+        if !matches!(
+            command.first().map(String::as_str),
             Some("CMD" | "CMD-SHELL")
-        );
-        if !is_known {
-            self.command.insert(0, "CMD".to_owned());
+        ) {
+            command.insert(0, "CMD".to_owned());
         }
         // The engine would be handed nothing to run, and the container would stay UNKNOWN for ever.
-        if self.command[1..].iter().all(|word| word.trim().is_empty()) {
+        if command[1..].iter().all(|word| word.trim().is_empty()) {
             return Err("The health check command must not be empty.".into());
         }
-        Ok(HealthCheck {
-            command: self.command,
-            interval_s: INTERVAL.take(self.interval)?,
-            timeout_s: TIMEOUT.take(self.timeout)?,
-            retries: RETRIES.take(self.retries)?,
-            start_period_s: START_PERIOD.take(self.start_period)?,
-        })
+        Ok(Some(Self {
+            command,
+            interval_s: INTERVAL.take(stated.interval)?,
+            timeout_s: TIMEOUT.take(stated.timeout)?,
+            retries: RETRIES.take(stated.retries)?,
+            start_period_s: START_PERIOD.take(stated.start_period)?,
+        }))
     }
 }
 
@@ -105,9 +92,7 @@ mod tests {
     use super::*;
 
     fn parse(json: &str) -> Result<HealthCheck, String> {
-        serde_json::from_str::<RawHealthCheck>(json)
-            .unwrap()
-            .into_check()
+        HealthCheck::of(&serde_json::from_str(json).unwrap()).map(Option::unwrap)
     }
 
     #[test]

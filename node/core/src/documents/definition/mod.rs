@@ -8,23 +8,24 @@ pub mod features;
 mod health;
 mod mounts;
 pub mod privileges;
-mod raw;
 mod references;
 mod runnable;
+mod spec;
 mod stateful;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_resources::stateful::Stateful;
+use quorate_resources::task_definition::TaskDefinition;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use cache::FeatureCache;
 pub use features::Features;
 pub use health::HealthCheck;
-use raw::RawDefinition;
-pub use raw::{cpu_units, memory_mib};
+pub use quorate_resources::task_definition::{NetworkMode, Protocol};
 pub use runnable::{PORTS_MAX, check_s3_arn};
+pub use spec::{cpu_units, memory_mib};
 
 /// ECS's quota of containers in one definition.
 pub const CONTAINERS_MAX: usize = 10;
@@ -32,56 +33,6 @@ pub const CONTAINERS_MAX: usize = 10;
 pub const DOCUMENT_MAX_BYTES: usize = 64 * 1024;
 /// How long an agent waits between SIGTERM and SIGKILL, unless the container sets `stopTimeout`.
 pub const STOP_TIMEOUT_DEFAULT_S: u64 = 30;
-
-/// How containers of a task see the network.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NetworkMode {
-    /// Docker's bridge; ports are mapped.
-    #[default]
-    Bridge,
-    /// The host's network. Container ports are host ports.
-    Host,
-    /// No network.
-    None,
-    /// A network that only the task's containers share; ports are mapped. Needs an instance with `ecs.capability.task-eni`.
-    Awsvpc,
-}
-
-impl NetworkMode {
-    /// Its name in ECS.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Bridge => "bridge",
-            Self::Host => "host",
-            Self::None => "none",
-            Self::Awsvpc => "awsvpc",
-        }
-    }
-}
-
-/// Transport of a port.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Protocol {
-    /// TCP.
-    #[default]
-    Tcp,
-    /// UDP.
-    Udp,
-}
-
-impl Protocol {
-    /// Its name in ECS.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-        }
-    }
-}
 
 /// A port that a container asks for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -217,21 +168,30 @@ pub enum DefinitionError {
     Task(String),
 }
 
+impl From<serde_json::Error> for DefinitionError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Task(format!("Invalid task definition: {error}"))
+    }
+}
+
 impl DefinitionSpec {
     /// Parses the request of RegisterTaskDefinition, whose types and enums the caller has checked against the model.
     pub fn parse(document: &Map<String, Value>) -> Result<Self, DefinitionError> {
-        let raw = RawDefinition::deserialize(document)
-            .map_err(|error| DefinitionError::Task(format!("Invalid task definition: {error}")))?;
-        let mut spec = raw.into_spec()?;
+        Self::of(&TaskDefinition::from_object(document)?)
+    }
+
+    /// Validates a definition.
+    pub fn of(definition: &TaskDefinition) -> Result<Self, DefinitionError> {
+        let mut spec = spec::task_spec(definition)?;
         spec.check_containers()?;
-        references::check(document, &spec)?;
-        let features = Features::of(document);
-        runnable::check(document, &spec, &features)?;
+        references::check(definition, &spec)?;
+        let features = Features::of(definition);
+        runnable::check(definition, &spec, &features)?;
         spec.requires_attributes
             .extend(features.required_attributes);
         spec.sticky_volumes = features.sticky_volumes;
-        spec.read_extensions(document)?;
-        spec.read_stateful(document)
+        spec.read_extensions(definition)?;
+        spec.read_stateful(definition)
             .map_err(DefinitionError::Task)?;
         Ok(spec)
     }

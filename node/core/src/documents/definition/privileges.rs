@@ -1,8 +1,9 @@
 //! Extracts the parts of a task definition that IAM must authorize: its roles, and its access to the host.
 
+use quorate_resources::task_definition::{LogConfiguration, TaskDefinition};
 use serde_json::{Map, Value};
 
-use super::features::is_set;
+use super::features::{is_set, says_something};
 use crate::table::RowKey;
 
 /// The attribute of an agent that gives tasks the credentials of their role.
@@ -20,31 +21,29 @@ pub struct Roles {
 }
 
 impl Roles {
-    /// Reads a definition, or overrides.
+    /// The roles that a definition names.
     #[must_use]
-    pub fn of(document: &Map<String, Value>) -> Self {
-        let role = |member| {
-            Some(
-                document
-                    .get(member)?
-                    .as_str()
-                    .filter(|text| !text.is_empty())?
-                    .to_owned(),
-            )
-        };
+    pub fn of(definition: &TaskDefinition) -> Self {
+        let role = |reference: &String| (!reference.is_empty()).then(|| reference.clone());
         Self {
-            task: role("taskRoleArn"),
-            execution: role("executionRoleArn"),
+            task: role(&definition.task_role_arn),
+            execution: role(&definition.execution_role_arn),
         }
     }
 
     /// These roles, unless `overrides` names others.
     #[must_use]
     pub fn overridden(&self, overrides: &Map<String, Value>) -> Self {
-        let Self { task, execution } = Self::of(overrides);
+        let role = |member: &str, own: &Option<String>| {
+            let named = overrides
+                .get(member)
+                .and_then(Value::as_str)
+                .filter(|text| !text.is_empty());
+            named.map(str::to_owned).or_else(|| own.clone())
+        };
         Self {
-            task: task.or_else(|| self.task.clone()),
-            execution: execution.or_else(|| self.execution.clone()),
+            task: role("taskRoleArn", &self.task),
+            execution: role("executionRoleArn", &self.execution),
         }
     }
 
@@ -67,74 +66,71 @@ pub fn role_key(reference: &str) -> RowKey {
     )
 }
 
-pub(super) fn is_confined(document: &Map<String, Value>) -> bool {
-    let mut volumes = document
-        .get("volumes")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
+pub(super) fn is_confined(definition: &TaskDefinition, host_access: &[&str]) -> bool {
     // These kinds are ignored so that existing services that use them keep their placement. The API authorizes new launches for them.
-    let is_of_later_release =
+    let is_ignored =
         |kind: &&str| ["log-options", "unknown-member", "volume-driver"].contains(kind);
-    host_access(document).iter().all(is_of_later_release)
-        && !volumes.any(|volume| is_set(&volume["dockerVolumeConfiguration"]))
+    host_access.iter().all(is_ignored)
+        && !definition
+            .volumes
+            .iter()
+            .any(|volume| says_something(&volume.docker_volume_configuration))
 }
 
 /// The ways in which a definition reaches beyond its containers: the values of the condition key `quorate:HostAccess`.
 #[must_use]
-pub fn host_access(document: &Map<String, Value>) -> Vec<&'static str> {
-    let any = |list: &str, pointer: &str, is_asked: fn(&Value) -> bool| {
-        let mut items = document
-            .get(list)
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        items.any(|item| item.pointer(pointer).is_some_and(is_asked))
+pub fn host_access(definition: &TaskDefinition) -> Vec<&'static str> {
+    let containers = || definition.container_definitions.iter();
+    let docker_volumes = || {
+        definition
+            .volumes
+            .iter()
+            .filter_map(|volume| volume.docker())
     };
-    let container = |pointer| any("containerDefinitions", pointer, is_set);
-    let is_host = |member| document.get(member).is_some_and(|mode| mode == "host");
-    let weakens = |options: &Value| {
-        options
-            .as_array()
-            .into_iter()
-            .flatten()
-            .any(|one| one != "no-new-privileges")
-    };
+    // A sub-path is mounted by its host path, which another container could replace with a link.
+    let has_sub_paths = containers().any(|one| !one.extensions().sub_paths.is_empty());
+    // Docker's local driver mounts any path or device that its options name.
+    let has_driver_options = docker_volumes().any(|docker| says_something(&docker.driver_opts));
+    let has_host_path = definition
+        .volumes
+        .iter()
+        .any(|volume| volume.host_path().is_some());
     let kinds = [
         (
             "capabilities",
-            container("/linuxParameters/capabilities/add"),
+            containers().any(|one| says_something(&one.linux_parameters.capabilities.add)),
         ),
-        ("devices", container("/linuxParameters/devices")),
-        ("host-ipc", is_host("ipcMode")),
-        ("host-network", is_host("networkMode")),
-        // Docker's local driver mounts any path or device that its options name.
+        (
+            "devices",
+            containers().any(|one| says_something(&one.linux_parameters.devices)),
+        ),
+        ("host-ipc", definition.ipc_mode == "host"),
+        (
+            "host-network",
+            definition.network_mode == Some(super::NetworkMode::Host),
+        ),
         (
             "host-path",
-            any("volumes", "/host/sourcePath", is_set)
-                || any(
-                    "containerDefinitions",
-                    "/dockerLabels",
-                    super::extensions::has_sub_paths,
-                )
-                || any("volumes", "/dockerVolumeConfiguration/driverOpts", is_set),
+            has_host_path || has_sub_paths || has_driver_options,
         ),
-        ("host-pid", is_host("pidMode")),
+        ("host-pid", definition.pid_mode == "host"),
         (
             "log-options",
-            any("containerDefinitions", "/logConfiguration", is_unsafe_log),
+            containers()
+                .flat_map(|one| &one.log_configuration)
+                .any(is_unsafe_log),
         ),
-        ("privileged", container("/privileged")),
+        ("privileged", containers().any(|one| one.privileged)),
         (
             "security-options",
-            any("containerDefinitions", "/dockerSecurityOptions", weakens),
+            containers()
+                .flat_map(|one| &one.docker_security_options)
+                .any(|option| option != "no-new-privileges"),
         ),
-        ("unknown-member", has_unknown_member(document)),
+        ("unknown-member", has_unknown_member(definition)),
         (
             "volume-driver",
-            any("volumes", "/dockerVolumeConfiguration/driver", |driver| {
-                is_set(driver) && driver != "local"
-            }),
+            docker_volumes().any(|docker| !matches!(docker.driver.as_str(), "" | "local")),
         ),
     ];
     kinds
@@ -144,7 +140,7 @@ pub fn host_access(document: &Map<String, Value>) -> Vec<&'static str> {
 }
 
 /// The engine runs a log driver on the host, where an option can name a file, a socket or a port. Quorate and FireLens read their own options.
-fn is_unsafe_log(log: &Value) -> bool {
+fn is_unsafe_log(log: &LogConfiguration) -> bool {
     const SAFE: [&str; 10] = [
         "compress",
         "env",
@@ -157,52 +153,27 @@ fn is_unsafe_log(log: &Value) -> bool {
         "mode",
         "tag",
     ];
-    let options = log["options"].as_object().into_iter().flat_map(Map::keys);
-    let secret = log["secretOptions"].as_array().into_iter().flatten();
-    let mut names =
-        (options.map(String::as_str)).chain(secret.filter_map(|one| one["name"].as_str()));
-    !matches!(log["logDriver"].as_str(), Some("awslogs" | "awsfirelens"))
-        && names.any(|name| !SAFE.contains(&name))
+    let mut names = log
+        .options
+        .keys()
+        .chain(log.secret_options.iter().map(|secret| &secret.name));
+    log.log_driver != "awslogs"
+        && !log.is_firelens()
+        && names.any(|name| !SAFE.contains(&name.as_str()))
 }
 
-/// The members that are known to stay within the task, or that [`host_access`] inspects. Each entry has a list's name, a JSON
-/// pointer into its items, and the members allowed there.
-#[rustfmt::skip]
-const KNOWN_MEMBERS: [(&str, &str, &[&str]); 5] = [
-    ("", "", &[
-        "compatibilities", "containerDefinitions", "cpu", "enableFaultInjection", "ephemeralStorage", "executionRoleArn", "family", "inferenceAccelerators", "ipcMode",
-        "memory", "networkMode", "pidMode", "placementConstraints", "proxyConfiguration", "requiresCompatibilities", "runtimePlatform", "tags",
-        "taskRoleArn", "trustedExecutionConfiguration", "volumes",
-    ]),
-    ("containerDefinitions", "", &[
-        "command", "cpu", "credentialSpecs", "dependsOn", "disableNetworking", "dnsSearchDomains", "dnsServers", "dockerLabels",
-        "dockerSecurityOptions", "entryPoint", "environment", "environmentFiles", "essential", "extraHosts", "firelensConfiguration", "healthCheck",
-        "hostname", "image", "interactive", "links", "linuxParameters", "logConfiguration", "memory", "memoryReservation", "mountPoints", "name",
-        "portMappings", "privileged", "pseudoTerminal", "readonlyRootFilesystem", "repositoryCredentials", "resourceRequirements", "restartPolicy",
-        "secrets", "startTimeout", "stopTimeout", "systemControls", "ulimits", "user", "versionConsistency", "volumesFrom", "workingDirectory",
-    ]),
-    ("containerDefinitions", "/linuxParameters", &["capabilities", "devices", "initProcessEnabled", "maxSwap", "sharedMemorySize", "swappiness", "tmpfs"]),
-    ("volumes", "", &[
-        "configuredAtLaunch", "dockerVolumeConfiguration", "efsVolumeConfiguration", "fsxWindowsFileServerVolumeConfiguration", "host", "name",
-        "s3filesVolumeConfiguration",
-    ]),
-    ("volumes", "/dockerVolumeConfiguration", &["autoprovision", "driver", "driverOpts", "labels", "scope"]),
-];
-
-/// Whether the document has an unlisted member. A member from a newer API model counts as host access until it is listed.
-fn has_unknown_member(document: &Map<String, Value>) -> bool {
-    KNOWN_MEMBERS.iter().any(|(list, pointer, known)| {
-        let items = document
-            .get(*list)
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
-        let objects = items.filter_map(|item| item.pointer(pointer)?.as_object());
-        objects
-            .chain(list.is_empty().then_some(document))
-            .flatten()
-            .any(|(name, value)| !known.contains(&name.as_str()) && is_set(value))
-    })
+/// A member from a newer API model counts as host access until [`TaskDefinition`] has it. Whoever adds it there decides whether
+/// [`host_access`] must inspect it.
+fn has_unknown_member(definition: &TaskDefinition) -> bool {
+    let mut unknown = vec![&definition.others];
+    for container in &definition.container_definitions {
+        unknown.extend([&container.others, &container.linux_parameters.others]);
+    }
+    for volume in &definition.volumes {
+        unknown.push(&volume.others);
+        unknown.extend(volume.docker().map(|docker| &docker.others));
+    }
+    unknown.into_iter().flat_map(Map::values).any(is_set)
 }
 
 #[cfg(test)]
@@ -236,7 +207,7 @@ mod tests {
         for (container, kinds) in cases {
             let document = json!({"containerDefinitions": [container]});
             assert_eq!(
-                host_access(document.as_object().unwrap()),
+                host_access(&serde_json::from_value(document.clone()).unwrap()),
                 kinds,
                 "{document}"
             );

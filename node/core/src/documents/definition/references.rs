@@ -4,67 +4,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
-use serde_json::{Map, Value};
+use quorate_resources::task_definition::{
+    Condition, ContainerDefinition, Dependency, TaskDefinition, Volume,
+};
 
 use super::{DefinitionError, DefinitionSpec, NetworkMode};
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Definition {
-    container_definitions: Vec<Container>,
-    volumes: Vec<Volume>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Container {
-    name: String,
-    depends_on: Vec<Dependency>,
-    links: Vec<String>,
-    mount_points: Vec<MountPoint>,
-    volumes_from: Vec<VolumesFrom>,
-    firelens_configuration: Value,
-    log_configuration: Value,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct Dependency {
-    container_name: String,
-    condition: String,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct MountPoint {
-    source_volume: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct VolumesFrom {
-    source_container: Option<String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Volume {
-    name: String,
-}
-
 /// Rejects a definition that refers to an unknown container or volume, or whose dependencies form a cycle.
 pub(super) fn check(
-    document: &Map<String, Value>,
+    definition: &TaskDefinition,
     spec: &DefinitionSpec,
 ) -> Result<(), DefinitionError> {
-    let definition = Definition::deserialize(document)
-        .map_err(|error| DefinitionError::Task(format!("Invalid task definition: {error}")))?;
     let volumes = volumes(&definition.volumes)?;
     for container in &definition.container_definitions {
-        container.check_dependencies(spec)?;
-        container.check_links(spec)?;
-        container.check_volumes(&volumes, spec)?;
+        check_dependencies(container, spec)?;
+        check_links(container, spec)?;
+        check_volumes(container, &volumes, spec)?;
     }
     check_order(&definition.container_definitions)
 }
@@ -72,7 +27,7 @@ pub(super) fn check(
 /// Returns the volume names, which must be valid and unique.
 fn volumes(volumes: &[Volume]) -> Result<BTreeSet<&str>, DefinitionError> {
     let mut names = BTreeSet::new();
-    for Volume { name } in volumes {
+    for Volume { name, .. } in volumes {
         let is_fit = |b: u8| b.is_ascii_alphanumeric() || b == b'-' || b == b'_';
         if name.is_empty() || name.len() > 255 || !name.bytes().all(is_fit) {
             return Err(DefinitionError::Task(format!(
@@ -88,89 +43,115 @@ fn volumes(volumes: &[Volume]) -> Result<BTreeSet<&str>, DefinitionError> {
     Ok(names)
 }
 
-impl Container {
-    fn check_dependencies(&self, spec: &DefinitionSpec) -> Result<(), DefinitionError> {
-        for Dependency {
-            container_name: other,
-            condition,
-        } in &self.depends_on
-        {
-            let mut containers = spec.containers.iter();
-            let Some(found) = containers.find(|one| one.name == *other) else {
-                return Err(self.refusal(format!(
-                    "It depends on container '{other}', which does not exist."
-                )));
-            };
-            if other == &self.name {
-                return Err(self.refusal("A container can not depend on itself.".into()));
-            }
-            let must_end = matches!(condition.as_str(), "COMPLETE" | "SUCCESS");
-            if must_end && found.essential {
-                return Err(self.refusal(format!(
-                    "The condition {condition} can not be set on the essential container '{other}'."
-                )));
-            }
-            if condition == "HEALTHY"
-                && found.health_check.is_none()
-                && !quorate_resources::extensions::Extensions::of(&found.docker_labels)
-                    .image_health_check
-            {
-                return Err(self.refusal(format!(
-                    "The condition HEALTHY needs a health check of container '{other}'."
-                )));
-            }
+fn check_dependencies(
+    container: &ContainerDefinition,
+    spec: &DefinitionSpec,
+) -> Result<(), DefinitionError> {
+    for Dependency {
+        container_name: other,
+        condition,
+    } in &container.depends_on
+    {
+        let mut containers = spec.containers.iter();
+        let Some(found) = containers.find(|one| one.name == *other) else {
+            return Err(refusal(
+                container,
+                format!("It depends on container '{other}', which does not exist."),
+            ));
+        };
+        if other == &container.name {
+            return Err(refusal(
+                container,
+                "A container can not depend on itself.".into(),
+            ));
         }
-        Ok(())
+        let must_end = matches!(condition, Condition::Complete | Condition::Success);
+        if must_end && found.essential {
+            return Err(refusal(
+                container,
+                format!(
+                    "The condition {condition} can not be set on the essential container '{other}'."
+                ),
+            ));
+        }
+        if *condition == Condition::Healthy
+            && found.health_check.is_none()
+            && !quorate_resources::extensions::Extensions::of(&found.docker_labels)
+                .image_health_check
+        {
+            return Err(refusal(
+                container,
+                format!("The condition HEALTHY needs a health check of container '{other}'."),
+            ));
+        }
     }
+    Ok(())
+}
 
-    /// Checks that each link (`NAME` or `NAME:ALIAS`) names another container, and that the network mode is `bridge`.
-    fn check_links(&self, spec: &DefinitionSpec) -> Result<(), DefinitionError> {
-        if !self.links.is_empty() && spec.network_mode != NetworkMode::Bridge {
-            return Err(self.refusal(format!(
+/// Checks that each link (`NAME` or `NAME:ALIAS`) names another container, and that the network mode is `bridge`.
+fn check_links(
+    container: &ContainerDefinition,
+    spec: &DefinitionSpec,
+) -> Result<(), DefinitionError> {
+    if !container.links.is_empty() && spec.network_mode != NetworkMode::Bridge {
+        return Err(refusal(
+            container,
+            format!(
                 "Links are not supported when networkMode={}.",
                 spec.network_mode.as_str()
-            )));
-        }
-        for link in &self.links {
-            let name = link.split(':').next().unwrap_or_default();
-            if name == self.name || !has(spec, name) {
-                return Err(self.refusal(format!(
-                    "It is linked to container '{name}', which does not exist."
-                )));
-            }
-        }
-        Ok(())
+            ),
+        ));
     }
+    for link in &container.links {
+        let name = link.split(':').next().unwrap_or_default();
+        if name == container.name || !has(spec, name) {
+            return Err(refusal(
+                container,
+                format!("It is linked to container '{name}', which does not exist."),
+            ));
+        }
+    }
+    Ok(())
+}
 
-    fn check_volumes(
-        &self,
-        volumes: &BTreeSet<&str>,
-        spec: &DefinitionSpec,
-    ) -> Result<(), DefinitionError> {
-        let named = self.mount_points.iter();
-        let mut named = named.filter_map(|point| point.source_volume.as_deref());
-        if let Some(unknown) = named.find(|name| !volumes.contains(name)) {
-            return Err(DefinitionError::Task(format!(
-                "Unknown volume '{unknown}'."
-            )));
-        }
-        let sources = self.volumes_from.iter();
-        for source in sources.filter_map(|from| from.source_container.as_deref()) {
-            if source == self.name || !has(spec, source) {
-                return Err(self.refusal(format!(
-                    "It takes volumes from container '{source}', which does not exist."
-                )));
-            }
-        }
-        Ok(())
+fn check_volumes(
+    container: &ContainerDefinition,
+    volumes: &BTreeSet<&str>,
+    spec: &DefinitionSpec,
+) -> Result<(), DefinitionError> {
+    let named = container.mount_points.iter();
+    let mut named = named
+        .map(|point| point.source_volume.as_str())
+        .filter(|name| !name.is_empty());
+    if let Some(unknown) = named.find(|name| !volumes.contains(name)) {
+        return Err(DefinitionError::Task(format!(
+            "Unknown volume '{unknown}'."
+        )));
     }
+    for source in volume_sources(container) {
+        if source == container.name || !has(spec, source) {
+            return Err(refusal(
+                container,
+                format!("It takes volumes from container '{source}', which does not exist."),
+            ));
+        }
+    }
+    Ok(())
+}
 
-    fn refusal(&self, why: String) -> DefinitionError {
-        DefinitionError::Setting {
-            container: self.name.clone(),
-            why,
-        }
+fn refusal(container: &ContainerDefinition, why: String) -> DefinitionError {
+    DefinitionError::Setting {
+        container: container.name.clone(),
+        why,
     }
+}
+
+fn volume_sources(container: &ContainerDefinition) -> impl Iterator<Item = &str> {
+    let names = container
+        .volumes_from
+        .iter()
+        .map(|from| from.source_container.as_str());
+    names.filter(|name| !name.is_empty())
 }
 
 fn has(spec: &DefinitionSpec, name: &str) -> bool {
@@ -180,7 +161,7 @@ fn has(spec: &DefinitionSpec, name: &str) -> bool {
 }
 
 /// Repeatedly removes the containers with no remaining dependency; any that are left form a cycle.
-fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
+fn check_order(containers: &[ContainerDefinition]) -> Result<(), DefinitionError> {
     let mut waiting: BTreeMap<&str, BTreeSet<&str>> = containers
         .iter()
         .map(|container| {
@@ -189,14 +170,11 @@ fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
                 .links
                 .iter()
                 .filter_map(|link| link.split(':').next());
-            let sources = container
-                .volumes_from
-                .iter()
-                .filter_map(|from| from.source_container.as_deref());
-            let is_routed = container.log_configuration["logDriver"] == "awsfirelens";
+            let sources = volume_sources(container);
+            let is_routed = container.uses_firelens();
             let routers = containers.iter().filter(|one| {
                 is_routed
-                    && !one.firelens_configuration.is_null()
+                    && one.firelens_configuration.is_some()
                     && one.depends_on.is_empty()
                     && one.name != container.name
             });
@@ -227,7 +205,7 @@ fn check_order(containers: &[Container]) -> Result<(), DefinitionError> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -2,24 +2,26 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value};
+use quorate_resources::task_definition::{
+    ContainerDefinition, STICKY_LABEL, Secret, TaskDefinition, Volume,
+};
 
-use super::features::{Features, STICKY_LABEL, is_set, items, parse_port_range, texts};
+use super::features::{Features, parse_port_range, says_something};
 use super::{DefinitionError, DefinitionSpec, NetworkMode};
 
 /// The most host ports per task, including ranges. Ten tasks with this many ports fit into one log entry.
 pub const PORTS_MAX: usize = 512;
 
 pub(super) fn check(
-    document: &Map<String, Value>,
+    definition: &TaskDefinition,
     spec: &DefinitionSpec,
     features: &Features,
 ) -> Result<(), DefinitionError> {
-    let containers = items(document.get("containerDefinitions"));
+    let containers = &definition.container_definitions;
     for (container, parsed) in containers.iter().zip(&spec.containers) {
         check_container(container, spec.network_mode).map_err(|why| parsed.setting(why))?;
     }
-    let volumes = items(document.get("volumes"));
+    let volumes = &definition.volumes;
     volumes
         .iter()
         .try_for_each(check_volume)
@@ -29,66 +31,73 @@ pub(super) fn check(
         .map_err(DefinitionError::Task)
 }
 
-fn check_container(container: &Value, mode: NetworkMode) -> Result<(), String> {
-    for range in texts(&container["portMappings"], "containerPortRange") {
+fn check_container(container: &ContainerDefinition, mode: NetworkMode) -> Result<(), String> {
+    for range in container
+        .port_mappings
+        .iter()
+        .map(|mapping| &mapping.container_port_range)
+    {
         if !range.is_empty() && parse_port_range(range).is_none() {
             return Err(format!(
                 "Invalid 'containerPortRange' {range}: expected FIRST-LAST, between 1 and 65535."
             ));
         }
     }
-    for limit in items(container.get("ulimits")) {
+    for limit in &container.ulimits {
         // -1 is unlimited.
-        let value = |member: &str| {
-            limit[member]
-                .as_i64()
-                .filter(|value| *value >= 0)
-                .unwrap_or(i64::MAX)
-        };
-        if value("softLimit") > value("hardLimit") {
+        let value = |stated: i64| if stated < 0 { i64::MAX } else { stated };
+        if value(limit.soft_limit) > value(limit.hard_limit) {
             return Err(format!(
-                "The soft limit of ulimit {} exceeds its hard limit.",
-                limit["name"]
+                "The soft limit of ulimit {:?} exceeds its hard limit.",
+                limit.name
             ));
         }
     }
-    for mount in items(container.get("mountPoints"))
+    for mount in container
+        .mount_points
         .iter()
-        .filter(|one| is_set(one))
+        .filter(|mount| says_something(*mount))
     {
-        if !is_set(&mount["sourceVolume"]) || !is_set(&mount["containerPath"]) {
+        if mount.source_volume.is_empty() || mount.container_path.is_empty() {
             return Err("A mount point needs 'sourceVolume' and 'containerPath'.".into());
         }
     }
-    let period = container["restartPolicy"]["restartAttemptPeriod"].as_i64();
-    if container["restartPolicy"]["enabled"] == true
-        && period.is_some_and(|s| !(60..=1800).contains(&s))
+    let restart = container
+        .restart_policy
+        .as_ref()
+        .filter(|policy| policy.enabled);
+    if restart
+        .and_then(|policy| policy.restart_attempt_period)
+        .is_some_and(|seconds| !(60..=1800).contains(&seconds))
     {
         return Err("'restartAttemptPeriod' must be between 60 and 1800 seconds.".into());
     }
-    if container["startTimeout"]
-        .as_i64()
-        .is_some_and(|seconds| seconds < 0)
-    {
+    if container.start_timeout.is_some_and(|seconds| seconds < 0) {
         return Err("'startTimeout' must not be negative.".into());
     }
-    if container["disableNetworking"] == true
-        && (mode == NetworkMode::Awsvpc || is_set(&container["portMappings"]))
+    if container.disable_networking
+        && (mode == NetworkMode::Awsvpc || says_something(&container.port_mappings))
     {
         return Err(
             "'disableNetworking' cannot be used with port mappings or networkMode=awsvpc.".into(),
         );
     }
-    for file in texts(&container["environmentFiles"], "value") {
-        check_s3_arn(file)?;
+    for file in &container.environment_files {
+        check_s3_arn(&file.value)?;
     }
-    let mut names: BTreeSet<&str> = texts(&container["environment"], "name").collect();
-    match texts(&container["secrets"], "name").find(|name| !names.insert(name)) {
-        Some(name) => Err(format!(
-            "The secret name must be unique and not shared with any new or existing environment variables set on the container, such as '{name}'."
-        )),
-        None => Ok(()),
+    let mut names: BTreeSet<&String> = container
+        .environment
+        .iter()
+        .map(|variable| &variable.name)
+        .collect();
+    for Secret { name, .. } in &container.secrets {
+        if !names.insert(name) {
+            return Err(format!(
+                "The secret name must be unique and not shared with any new or existing environment variables set on the container, such as '{name}'."
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Checks that `arn` names an S3 object.
@@ -107,31 +116,47 @@ pub fn check_s3_arn(arn: &str) -> Result<(), String> {
     }
 }
 
-fn check_volume(volume: &Value) -> Result<(), String> {
-    let name = volume["name"].as_str().unwrap_or_default();
+fn check_volume(volume: &Volume) -> Result<(), String> {
+    let name = &volume.name;
     let kinds = [
-        "host",
-        "dockerVolumeConfiguration",
-        "efsVolumeConfiguration",
-        "s3filesVolumeConfiguration",
-        "configuredAtLaunch",
+        ("host", volume.host_path().is_some()),
+        (
+            "dockerVolumeConfiguration",
+            says_something(&volume.docker_volume_configuration),
+        ),
+        (
+            "efsVolumeConfiguration",
+            says_something(&volume.efs_volume_configuration),
+        ),
+        (
+            "s3filesVolumeConfiguration",
+            says_something(&volume.s3files_volume_configuration),
+        ),
+        ("configuredAtLaunch", volume.configured_at_launch),
     ];
-    if kinds.iter().filter(|kind| is_set(&volume[**kind])).count() > 1 {
+    if kinds.iter().filter(|(_, is_set)| *is_set).count() > 1 {
         return Err(format!(
             "Volume '{name}' can have only one of {}.",
-            kinds.join(", ")
+            kinds.map(|(member, _)| member).join(", ")
         ));
     }
-    let docker = &volume["dockerVolumeConfiguration"];
-    if docker["labels"][STICKY_LABEL] == "true" && docker["scope"] != "shared" {
+    if volume.has_sticky_label() && !volume.is_shared() {
         return Err(format!(
             "Volume '{name}' has the label {STICKY_LABEL}, which needs the scope 'shared'."
         ));
     }
-    let mut roots = kinds
+    let of_efs = volume
+        .efs_volume_configuration
         .iter()
-        .filter_map(|kind| volume[*kind]["rootDirectory"].as_str());
-    if roots.any(|root| root.split('/').any(|part| part == "..")) {
+        .map(|efs| &efs.root_directory);
+    let of_s3 = volume
+        .s3files_volume_configuration
+        .iter()
+        .map(|s3| &s3.root_directory);
+    if of_efs
+        .chain(of_s3)
+        .any(|root| root.split('/').any(|part| part == ".."))
+    {
         return Err(format!(
             "The rootDirectory of volume '{name}' must not contain '..'."
         ));
@@ -140,39 +165,29 @@ fn check_volume(volume: &Value) -> Result<(), String> {
 }
 
 /// `volumesFrom` takes every mount of its source, so it would hand secret files to a container that did not ask for them.
-fn check_secret_files(containers: &[Value]) -> Result<(), String> {
-    let is_file = |secret: &Value| {
-        secret["name"]
-            .as_str()
-            .is_some_and(|name| name.starts_with('/'))
-    };
-    let has_files = |name: &&Value| {
+fn check_secret_files(containers: &[ContainerDefinition]) -> Result<(), String> {
+    let has_files = |name: &&String| {
         containers
             .iter()
-            .any(|one| one["name"] == **name && items(one.get("secrets")).iter().any(is_file))
+            .any(|one| one.name == **name && one.secrets.iter().any(Secret::is_file))
     };
-    let sources = containers
-        .iter()
-        .flat_map(|one| items(one.get("volumesFrom")));
-    match sources.map(|from| &from["sourceContainer"]).find(has_files) {
+    let sources = containers.iter().flat_map(|one| &one.volumes_from);
+    match sources.map(|from| &from.source_container).find(has_files) {
         Some(name) => Err(format!(
-            "Container {name} has secret files and cannot be a source of 'volumesFrom'. Mount its volumes by name."
+            "Container {name:?} has secret files and cannot be a source of 'volumesFrom'. Mount its volumes by name."
         )),
         None => Ok(()),
     }
 }
 
-fn check_firelens(containers: &[Value]) -> Result<(), String> {
-    let is_routed = |one: &Value| one["logConfiguration"]["logDriver"] == "awsfirelens";
-    let routers: Vec<&Value> = containers
+fn check_firelens(containers: &[ContainerDefinition]) -> Result<(), String> {
+    let routers = containers
         .iter()
-        .filter(|one| is_set(&one["firelensConfiguration"]))
-        .collect();
-    match routers.as_slice() {
-        [] if containers.iter().any(is_routed) => {
+        .filter(|one| one.firelens_configuration.is_some());
+    match routers.count() { 0 if containers.iter().any(ContainerDefinition::uses_firelens) => {
             Err("When the awsfirelens log driver is specified, one container must have a firelensConfiguration.".into())
         }
-        [_, _, ..] => Err("Only one container can have a firelensConfiguration.".into()),
+        2.. => Err("Only one container can have a firelensConfiguration.".into()),
         _ => Ok(()),
     }
 }
@@ -205,7 +220,7 @@ fn check_ports(spec: &DefinitionSpec, features: &Features) -> Result<(), String>
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

@@ -1,10 +1,8 @@
 //! Parses and validates the labels of [`quorate_resources::stateful`] in a task definition.
 
-use quorate_resources::extensions::SEED_LABEL;
 use quorate_resources::stateful::{CAPABILITY, LABEL, Stateful};
-use serde_json::{Map, Value};
+use quorate_resources::task_definition::TaskDefinition;
 
-use super::features::items;
 use super::{DefinitionSpec, NetworkMode};
 use crate::network::SUBNET_ATTRIBUTE;
 
@@ -12,7 +10,7 @@ use crate::network::SUBNET_ATTRIBUTE;
 const VOLUME_NAME_MAX: usize = 200;
 
 impl DefinitionSpec {
-    pub(super) fn read_stateful(&mut self, document: &Map<String, Value>) -> Result<(), String> {
+    pub(super) fn read_stateful(&mut self, definition: &TaskDefinition) -> Result<(), String> {
         let labels = self.containers.iter().flat_map(|it| &it.docker_labels);
         self.stateful =
             Stateful::parse(labels.map(|(name, value)| (name.as_str(), value.as_str())))?;
@@ -42,13 +40,12 @@ impl DefinitionSpec {
             ));
         }
         // A seed is deleted once its volume has been written to, so a later replica could not get it.
-        let seeded = items(document.get("volumes"))
+        let mut seeded = definition
+            .volumes
             .iter()
-            .filter(|it| it["dockerVolumeConfiguration"]["labels"][SEED_LABEL].is_string());
-        if let Some(name) = seeded
-            .filter_map(|it| it["name"].as_str())
-            .find(|name| self.sticky_volumes.iter().any(|it| it == name))
-        {
+            .filter(|volume| volume.seed().is_some())
+            .map(|volume| &volume.name);
+        if let Some(name) = seeded.find(|name| self.sticky_volumes.contains(name)) {
             return Err(format!(
                 "The volume {name} of a stateful service cannot have initial content. In a Compose file, mount local files with :ro, and copy them into a named volume when the container starts."
             ));

@@ -18,7 +18,7 @@ use crate::placement::{
     ProviderRequest, Refusal, Refused, RuleError, Rules, Strategy, find, place, place_on, share,
 };
 use crate::state::{
-    Deployment, Instance, Membership, Replica, Revision, Service, TaskDefinition, Topic,
+    Deployment, Instance, Membership, RegisteredDefinition, Replica, Revision, Service, Topic,
 };
 
 /// The delay before a failed placement is retried, unless an instance joins earlier.
@@ -27,7 +27,7 @@ const PLACE_AGAIN_MS: u64 = 15_000;
 /// Everything needed to place and build the tasks of one deployment.
 pub(super) struct TaskTemplate<'a> {
     deployment: &'a Deployment,
-    pub(super) definition: &'a TaskDefinition,
+    pub(super) definition: &'a RegisteredDefinition,
     revision: &'a Revision,
     launch: Launch,
     need: Need,
@@ -255,7 +255,7 @@ pub(super) fn obstacle(
 }
 
 /// Combines the service's and the definition's constraints with the service's strategies.
-fn rules(service: &Service, definition: &TaskDefinition) -> Result<Rules, RuleError> {
+fn rules(service: &Service, definition: &RegisteredDefinition) -> Result<Rules, RuleError> {
     let spec = &service.spec;
     let mut rules = Rules::read(&definition.spec, &spec.constraints, &[])?;
     rules.strategies = strategies(spec)?;
@@ -278,11 +278,11 @@ pub(super) fn seed(service: &Service, deployment: &Deployment) -> u64 {
 }
 
 /// The tags of the service's tasks: propagated ones, then those that ECS manages.
-fn task_tags(service: &Service, definition: &TaskDefinition) -> Tags {
+fn task_tags(service: &Service, definition: &RegisteredDefinition) -> Tags {
     let mut tags = match service.spec.propagates {
         Propagation::None => Tags::new(),
         Propagation::Service => service.tags.clone(),
-        Propagation::TaskDefinition => definition.tags.clone(),
+        Propagation::RegisteredDefinition => definition.tags.clone(),
     };
     if service.spec.managed_tags {
         let managed = |key: &str, value: &str| Tag {

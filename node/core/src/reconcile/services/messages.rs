@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_resources::reason::StoppedReason;
 use quorate_resources::sites::{ABSENT_EVENT, PULLING_EVENT};
 
 use super::launch::closeness;
@@ -91,8 +92,13 @@ fn list(tasks: &[TaskId]) -> String {
 pub(super) fn stop_reason(service_view: &ServiceView<'_>, member: &Member<'_>) -> String {
     match member.role {
         TaskRole::Unhealthy => match member.task.unhealthy_target() {
-            Some((group, _)) => format!("Task failed ELB health checks in (target-group {group})"),
-            None => "Task failed container health checks".to_owned(),
+            Some((group, _)) => {
+                format!(
+                    "{} in (target-group {group})",
+                    StoppedReason::UnhealthyTarget
+                )
+            }
+            None => StoppedReason::Unhealthy.to_string(),
         },
         TaskRole::Draining => "Service scheduler: container instance is DRAINING".to_owned(),
         TaskRole::Staying | TaskRole::Outdated | TaskRole::Lost | TaskRole::Ending => {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_responses::admin::{ChaosCause, ChaosFault, ChaosVerdict};
+use quorate_operations::admin::{ChaosCause, ChaosFault, ChaosVerdict};
 
 use super::plan::FaultKind;
 use super::subject::{CheckKind, Subject};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError, client_token};
-use quorate_presentation::{list, text};
-use quorate_responses::{admin, iam};
+use quorate_operations::{Paged, Request};
+use quorate_operations::{admin, fis, iam};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use crate::commands::logs::warn;
 use crate::commands::volume::jobs::note;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 pub(super) const POLL: Duration = Duration::from_millis(500);
 /// How long an experiment may take to end. It outlasts the lease of a fault on an unreachable machine.
@@ -26,10 +26,10 @@ const MARKER_DESCRIPTION: &str =
     "Marks a running `quorate chaos test`. Deleting this template ends that test.";
 
 /// Makes an idempotent call, and retries it after transient errors.
-async fn call(client: &Client, operation: &str, request: Value) -> Result<Value, ClientError> {
+async fn call<R: Request>(client: &Client, request: &R) -> Result<R::Response, ClientError> {
     let deadline = Instant::now() + OUTAGE_LIMIT;
     loop {
-        match client.call_service("fis", operation, request.clone()).await {
+        match client.request(request).await {
             Err(error) if error.is_passing() && Instant::now() < deadline => sleep(POLL).await,
             other => return other,
         }
@@ -40,14 +40,16 @@ pub(super) fn has_ended(status: &str) -> bool {
     matches!(status, "completed" | "stopped" | "failed" | "cancelled")
 }
 
-async fn create_template(client: &Client, mut template: Value) -> Result<String, ClientError> {
-    template["clientToken"] = client_token().into();
-    let created = call(client, "CreateExperimentTemplate", template).await?;
-    Ok(text(&created, "/experimentTemplate/id"))
+async fn create_template(
+    client: &Client,
+    mut template: fis::CreateExperimentTemplate,
+) -> Result<String, ClientError> {
+    template.client_token = client_token();
+    Ok(call(client, &template).await?.experiment_template.id)
 }
 
 async fn delete_template(client: &Client, id: &str) -> Result<(), ClientError> {
-    match call(client, "DeleteExperimentTemplate", json!({"id": id})).await {
+    match call(client, &fis::DeleteExperimentTemplate { id: id.to_owned() }).await {
         Err(error) if !has_code(&error, "ResourceNotFound") => Err(error),
         _ => Ok(()),
     }
@@ -62,20 +64,23 @@ async fn discard_template(client: &Client, id: &str) {
 }
 
 /// Starts an experiment from a template that exists only for that moment, and returns the experiment's id.
-pub(super) async fn start(client: &Client, template: Value) -> Result<String, Failure> {
+pub(super) async fn start(
+    client: &Client,
+    template: fis::CreateExperimentTemplate,
+) -> Result<String, Failure> {
     let id = create_template(client, template).await?;
-    let request = json!({"experimentTemplateId": id, "clientToken": client_token()});
-    let started = call(client, "StartExperiment", request).await;
+    let request = fis::StartExperiment {
+        experiment_template_id: id.clone(),
+        client_token: client_token(),
+    };
+    let started = call(client, &request).await;
     discard_template(client, &id).await;
-    let started = started?;
+    let started = started?.experiment;
     // The safety lever cancels an experiment before it has targets, so no cluster lists that experiment.
-    if text(&started, "/experiment/state/status") == "cancelled" {
-        return Err(Failure::new(
-            Exit::Failed,
-            text(&started, "/experiment/state/reason"),
-        ));
+    if started.state.status == "cancelled" {
+        return Err(Failure::new(Exit::Failed, started.state.reason));
     }
-    Ok(text(&started, "/experiment/id"))
+    Ok(started.id)
 }
 
 /// A template without a fault that exists while a test runs. No experiment runs between two faults, so `chaos stop` ends a test by
@@ -86,12 +91,23 @@ pub(super) struct Marker {
 
 impl Marker {
     pub(super) async fn create(client: &Client, role_arn: &str) -> Result<Self, ClientError> {
-        let template = json!({
-            "description": MARKER_DESCRIPTION,
-            "roleArn": role_arn,
-            "stopConditions": [{"source": "none"}],
-            "actions": {"wait": {"actionId": "aws:fis:wait", "parameters": {"duration": "PT1S"}}},
-        });
+        let template = fis::CreateExperimentTemplate {
+            description: MARKER_DESCRIPTION.to_owned(),
+            role_arn: role_arn.to_owned(),
+            stop_conditions: vec![fis::CreateExperimentTemplateStopConditionInput {
+                source: "none".into(),
+            }],
+            actions: [(
+                "wait".to_owned(),
+                fis::CreateExperimentTemplateActionInput {
+                    action_id: "aws:fis:wait".into(),
+                    parameters: [("duration".to_owned(), "PT1S".into())].into(),
+                    ..Default::default()
+                },
+            )]
+            .into(),
+            ..Default::default()
+        };
         let id = create_template(client, template).await?;
         Ok(Self { id })
     }
@@ -99,7 +115,9 @@ impl Marker {
     /// Whether the marker is known to be deleted. Fails if the caller may not read it.
     pub(super) async fn is_deleted(&self, client: &Client) -> Result<bool, ClientError> {
         match client
-            .call_service("fis", "GetExperimentTemplate", json!({"id": self.id}))
+            .request(&fis::GetExperimentTemplate {
+                id: self.id.clone(),
+            })
             .await
         {
             Err(error) if has_code(&error, "ResourceNotFound") => Ok(true),
@@ -118,60 +136,47 @@ pub(super) async fn describe(
     cluster: &str,
     id: &str,
 ) -> Result<admin::Experiment, ClientError> {
-    let request = json!({"cluster": cluster, "id": id});
-    let mut found: admin::ExperimentList = client
-        .call_quorate("DescribeExperiments", request)
-        .await?
-        .typed()?;
+    let request = admin::DescribeExperiments {
+        cluster: Some(cluster.to_owned()),
+        id: Some(id.to_owned()),
+    };
+    let mut found = client.request(&request).await?;
     Ok(found.experiments.pop().unwrap_or_default())
 }
 
-/// The ids of the wanted items on all pages of a list.
-async fn list_ids(
-    client: &Client,
-    operation: &str,
-    pointer: &str,
-    is_wanted: fn(&Value) -> bool,
-) -> Result<Vec<String>, ClientError> {
-    let mut ids = Vec::new();
-    let mut request = json!({});
+/// The items of all pages of a list.
+async fn list<R: Paged>(client: &Client, mut request: R) -> Result<Vec<R::Item>, ClientError> {
+    let mut items = Vec::new();
     loop {
-        let page = call(client, operation, request).await?;
-        let wanted = list(&page, pointer).iter().filter(|it| is_wanted(it));
-        ids.extend(wanted.map(|it| text(it, "/id")));
-        match page["nextToken"].as_str() {
-            Some(token) => request = json!({"nextToken": token}),
-            None => return Ok(ids),
+        let page = call(client, &request).await?;
+        if !request.advance(page, &mut items) {
+            return Ok(items);
         }
     }
 }
 
 /// Deletes the markers of all tests, and returns their number.
 pub(super) async fn end_tests(client: &Client) -> Result<usize, ClientError> {
-    let is_marker = |it: &Value| it["description"] == MARKER_DESCRIPTION;
-    let ids = list_ids(
-        client,
-        "ListExperimentTemplates",
-        "/experimentTemplates",
-        is_marker,
-    )
-    .await?;
-    for id in &ids {
-        delete_template(client, id).await?;
+    let mut markers = list(client, fis::ListExperimentTemplates::default()).await?;
+    markers.retain(|template| template.description == MARKER_DESCRIPTION);
+    for marker in &markers {
+        delete_template(client, &marker.id).await?;
     }
-    Ok(ids.len())
+    Ok(markers.len())
 }
 
 /// Why no experiment can start, if the safety lever is known to be engaged.
 pub(super) async fn engaged_lever(client: &Client) -> Option<String> {
     let found = client
-        .call_service("fis", "GetSafetyLever", json!({"id": "default"}))
+        .request(&fis::GetSafetyLever {
+            id: "default".into(),
+        })
         .await
         .ok()?;
-    (text(&found, "/safetyLever/state/status") == "engaged").then(|| {
+    (found.safety_lever.state.status == "engaged").then(|| {
         format!(
             "The safety lever is engaged: {}",
-            text(&found, "/safetyLever/state/reason")
+            found.safety_lever.state.reason
         )
     })
 }
@@ -185,8 +190,13 @@ pub(super) struct Ended {
 
 /// Stops all running experiments, and waits until they have ended.
 pub(super) async fn stop_all(client: &Client) -> Result<Vec<Ended>, Failure> {
-    let is_running = |it: &Value| !has_ended(&text(it, "/state/status"));
-    let ids = list_ids(client, "ListExperiments", "/experiments", is_running).await?;
+    let all = list(client, fis::ListExperiments::default())
+        .await?
+        .into_iter();
+    let ids = Vec::from_iter(
+        all.filter(|experiment| !has_ended(&experiment.state.status))
+            .map(|experiment| experiment.id),
+    );
     if !ids.is_empty() {
         note(&format!(
             "Stopping {}. This can take {END_LIMIT:?} if a machine is disconnected.",
@@ -200,16 +210,16 @@ pub(super) async fn stop_all(client: &Client) -> Result<Vec<Ended>, Failure> {
 
 /// Stops an experiment, and waits until it has ended.
 pub(super) async fn stop(client: &Client, id: &str) -> Result<Ended, Failure> {
-    call(client, "StopExperiment", json!({"id": id})).await?;
+    call(client, &fis::StopExperiment { id: id.to_owned() }).await?;
     let deadline = Instant::now() + END_LIMIT;
     while Instant::now() < deadline {
-        let found = call(client, "GetExperiment", json!({"id": id})).await?;
-        let status = text(&found, "/experiment/state/status");
+        let found = call(client, &fis::GetExperiment { id: id.to_owned() }).await?;
+        let fis::ExperimentState { status, reason } = found.experiment.state;
         if has_ended(&status) {
             return Ok(Ended {
                 id: id.to_owned(),
                 status,
-                reason: text(&found, "/experiment/state/reason"),
+                reason,
             });
         }
         sleep(POLL).await;
@@ -264,8 +274,11 @@ impl Role {
         let trust = policy(
             json!({"Effect": "Allow", "Action": "sts:AssumeRole", "Principal": {"Service": "fis.amazonaws.com"}}),
         );
-        let request = json!({"RoleName": name, "AssumeRolePolicyDocument": trust});
-        match client.call_service("iam", "CreateRole", request).await {
+        let request = iam::CreateRole {
+            role_name: name.clone(),
+            assume_role_policy_document: trust.clone(),
+        };
+        match client.request(&request).await {
             // A concurrent test may have created the role.
             Err(error) if !has_code(&error, "EntityAlreadyExists") => return Err(error.into()),
             _ => {}
@@ -274,9 +287,12 @@ impl Role {
         let rights = policy(
             json!({"Effect": "Allow", "Action": ["ecs:DescribeTasks", "ecs:StopTask", "ssm:SendCommand"], "Resource": tasks}),
         );
-        let request =
-            json!({"RoleName": name, "PolicyName": "inject-faults", "PolicyDocument": rights});
-        client.call_service("iam", "PutRolePolicy", request).await?;
+        let request = iam::PutRolePolicy {
+            role_name: name.clone(),
+            policy_name: "inject-faults".into(),
+            policy_document: rights.clone(),
+        };
+        client.request(&request).await?;
         Ok(role_arn(client, &name).await?)
     }
 }
@@ -287,9 +303,11 @@ fn has_code(error: &ClientError, start: &str) -> bool {
 
 async fn role_arn(client: &Client, name: &str) -> Result<String, ClientError> {
     let found = client
-        .call_service("iam", "GetRole", json!({"RoleName": name}))
+        .request(&iam::GetRole {
+            role_name: name.to_owned(),
+        })
         .await?;
-    Ok(found.typed::<iam::GetRoleResponse>()?.role.arn)
+    Ok(found.role.arn)
 }
 
 fn default_role_name(cluster: &str) -> String {

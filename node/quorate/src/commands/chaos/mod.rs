@@ -20,7 +20,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::admin::{ChaosReport, ChaosVerdict};
+use quorate_operations::admin;
+use quorate_operations::admin::{ChaosReport, ChaosVerdict};
+use quorate_resources::span::Span;
 use serde_json::json;
 
 use self::plan::FaultKind;
@@ -34,6 +36,7 @@ use super::logs::warn;
 use super::volume::jobs::{confirm, note};
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, show, show_text};
+use crate::response::Requests;
 use crate::signals::until_signal;
 
 /// The longest span that a flag takes. It bounds the number of samples in memory.
@@ -94,8 +97,9 @@ impl TestArgs {
 }
 
 fn span(text: &str) -> Result<Duration, String> {
-    quorate_services::admin::parse_span(text)
-        .and_then(|span| Duration::try_from(span).ok())
+    text.parse()
+        .ok()
+        .map(Span::duration)
         .filter(|span| *span <= SPAN_MAX)
         .ok_or_else(|| "expected a span of at most 1h, such as 500ms, 30s or 2m".to_owned())
 }
@@ -106,7 +110,10 @@ pub(crate) async fn run(command: ChaosCommand, client_args: &ClientArgs) -> Resu
         ChaosCommand::Test(args) => Box::pin(test(&args, &client, client_args.output)).await,
         ChaosCommand::Ls { cluster } => {
             let list = client
-                .call_quorate("DescribeExperiments", json!({"cluster": cluster}))
+                .request_json(&admin::DescribeExperiments {
+                    cluster: Some(cluster.clone()),
+                    ..Default::default()
+                })
                 .await?;
             show(client_args.output, &list, view::experiments)
         }
@@ -203,8 +210,11 @@ fn write_junit(path: Option<&Path>, xml: &str) -> Result<(), Failure> {
 
 /// Stores the report for the console. A failure to store it does not change the verdict.
 async fn store(client: &Client, cluster: &str, report: &ChaosReport) {
-    let request = json!({"cluster": cluster, "report": report});
-    match client.call_quorate("PutChaosReport", request).await {
+    let request = admin::PutChaosReport {
+        cluster: Some(cluster.to_owned()),
+        report: report.clone(),
+    };
+    match client.request_json(&request).await {
         Ok(_) => note(&format!(
             "Timeline: {}/console/chaos/{}?cluster={cluster}",
             client.endpoint(),

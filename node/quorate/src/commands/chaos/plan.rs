@@ -1,12 +1,13 @@
 //! Decides which faults a test injects, into which tasks, and for how long.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use quorate_operations::fis;
 use quorate_presentation::short_task;
 use quorate_resources::fault::{CAPABILITY, NETEM_CAPABILITY};
-use serde_json::{Value, json};
 
 use super::subject::{Replica, Subject};
 use super::verdict::Thresholds;
@@ -48,7 +49,7 @@ pub(super) struct Step {
     /// Why the fault cannot be injected.
     pub(super) skipped: Option<String>,
     action_id: &'static str,
-    parameters: Value,
+    parameters: BTreeMap<String, String>,
 }
 
 /// Plans the `chosen` faults, or all faults if none is chosen.
@@ -101,34 +102,42 @@ impl Step {
             FaultKind::Degrade => DEGRADE_S,
             FaultKind::Freeze | FaultKind::Isolate => thresholds.max_recovery.as_secs() + OVERRUN_S,
         };
-        let duration = format!("PT{seconds}S");
+        let timed = |more: &[(&str, String)]| {
+            let duration = [("duration", format!("PT{seconds}S"))];
+            BTreeMap::from_iter(
+                duration
+                    .iter()
+                    .chain(more)
+                    .map(|(name, value)| ((*name).to_owned(), value.clone())),
+            )
+        };
         let task = if subject.has_route_check {
             "a replica that passes the route check"
         } else {
             "one task"
         };
         let (action_id, parameters, description) = match kind {
-            FaultKind::Stop => ("aws:ecs:stop-task", json!({}), format!("Stop {task}")),
+            FaultKind::Stop => ("aws:ecs:stop-task", BTreeMap::new(), format!("Stop {task}")),
             FaultKind::Freeze => (
                 "aws:quorate:task-pause",
-                json!({"duration": duration}),
+                timed(&[]),
                 format!("Freeze {task} for up to {seconds}s"),
             ),
             FaultKind::Degrade if lacking(subject, NETEM_CAPABILITY).is_some() => (
                 "aws:ecs:task-network-packet-loss",
-                json!({"duration": duration, "lossPercent": LOSS_PERCENT.to_string()}),
+                timed(&[("lossPercent", LOSS_PERCENT.to_string())]),
                 format!(
                     "Drop {LOSS_PERCENT}% of all tasks' packets for {seconds}s (a machine lacks netem to delay them)"
                 ),
             ),
             FaultKind::Degrade => (
                 "aws:ecs:task-network-latency",
-                json!({"duration": duration, "delayMilliseconds": DELAY_MS.to_string()}),
+                timed(&[("delayMilliseconds", DELAY_MS.to_string())]),
                 format!("Delay all tasks' packets by {DELAY_MS}ms for {seconds}s"),
             ),
             FaultKind::Isolate => (
                 "aws:quorate:task-network-isolate",
-                json!({"duration": duration}),
+                timed(&[]),
                 format!("Cut off the service's tasks on one machine for up to {seconds}s"),
             ),
         };
@@ -161,24 +170,52 @@ impl Step {
     }
 
     /// The request of CreateExperimentTemplate.
-    pub(super) fn template(&self, subject: &Subject, victim: &Replica, role_arn: &str) -> Value {
-        let service = json!({"cluster": subject.cluster, "service": subject.name});
-        let mut target = match self.kind {
-            FaultKind::Stop | FaultKind::Freeze => json!({"resourceArns": [victim.task_arn]}),
-            FaultKind::Degrade => json!({"parameters": service}),
-            FaultKind::Isolate => {
-                json!({"parameters": service, "filters": [{"path": "ContainerInstanceArn", "values": [victim.instance_arn]}]})
-            }
+    pub(super) fn template(
+        &self,
+        subject: &Subject,
+        victim: &Replica,
+        role_arn: &str,
+    ) -> fis::CreateExperimentTemplate {
+        let mut target = fis::CreateExperimentTemplateTargetInput {
+            resource_type: "aws:ecs:task".into(),
+            selection_mode: "ALL".into(),
+            ..Default::default()
         };
-        target["resourceType"] = "aws:ecs:task".into();
-        target["selectionMode"] = "ALL".into();
+        match self.kind {
+            FaultKind::Stop | FaultKind::Freeze => {
+                target.resource_arns.push(victim.task_arn.clone());
+            }
+            FaultKind::Degrade | FaultKind::Isolate => {
+                target.parameters = [
+                    ("cluster".to_owned(), subject.cluster.clone()),
+                    ("service".to_owned(), subject.name.clone()),
+                ]
+                .into();
+            }
+        }
+        if matches!(self.kind, FaultKind::Isolate) {
+            target
+                .filters
+                .push(fis::ExperimentTemplateTargetInputFilter {
+                    path: "ContainerInstanceArn".into(),
+                    values: vec![victim.instance_arn.clone()],
+                });
+        }
         let name = self.kind.name();
-        json!({
-            "description": format!("Chaos test of {}: {name}", subject.name),
-            "roleArn": role_arn,
-            "stopConditions": [{"source": "none"}],
-            "targets": {"tasks": target},
-            "actions": {name: {"actionId": self.action_id, "parameters": self.parameters, "targets": {"Tasks": "tasks"}}},
-        })
+        let action = fis::CreateExperimentTemplateActionInput {
+            action_id: self.action_id.to_owned(),
+            parameters: self.parameters.clone(),
+            targets: [("Tasks".to_owned(), "tasks".into())].into(),
+        };
+        fis::CreateExperimentTemplate {
+            description: format!("Chaos test of {}: {name}", subject.name),
+            role_arn: role_arn.to_owned(),
+            stop_conditions: vec![fis::CreateExperimentTemplateStopConditionInput {
+                source: "none".into(),
+            }],
+            targets: [("tasks".to_owned(), target)].into(),
+            actions: BTreeMap::from([(name.to_owned(), action)]),
+            ..Default::default()
+        }
     }
 }

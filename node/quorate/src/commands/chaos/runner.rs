@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use quorate_client::{Client, client_token};
-use quorate_responses::admin::ChaosReport;
+use quorate_operations::admin::ChaosReport;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_presentation::{list, short, short_task};
-use quorate_resources::extensions::{Extensions, LABEL};
-use quorate_responses::{WithJson, admin, ecs, elbv2};
-use serde_json::{Value, json};
+use quorate_operations::{WithJson, admin, ecs, elbv2};
+use quorate_presentation::{short, short_task};
+use quorate_resources::reason::StoppedReason;
+use quorate_resources::task_definition::{ContainerDefinition, TaskDefinition};
 
-use crate::commands::lb::{elb, target_groups};
 use crate::failure::Failure;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 
 /// The exit code of a container that got SIGKILL.
 const KILLED: i64 = 137;
@@ -70,22 +69,27 @@ impl Replica {
 
 impl Subject {
     pub(super) async fn read(client: &Client, cluster: &str, name: &str) -> Result<Self, Failure> {
-        let request = json!({"cluster": cluster, "services": [name]});
-        let found: ecs::DescribeServicesResponse =
-            client.call("DescribeServices", request).await?.typed()?;
+        let request = ecs::DescribeServices::one(cluster, name);
+        let found = client.request(&request).await?;
         let service = found.services.iter().find(|it| it.status == "ACTIVE");
         let service = service.ok_or_else(|| Failure::no_service(name, cluster))?;
-        let request = json!({"taskDefinition": service.task_definition});
-        let definition =
-            client.call("DescribeTaskDefinition", request).await?["taskDefinition"].take();
-        let request = json!({"cluster": cluster, "serviceName": service.service_name});
-        let arns = list_all(client, "ListTasks", request, "taskArns").await?;
+        let request = ecs::DescribeTaskDefinition {
+            task_definition: service.task_definition.clone(),
+            ..Default::default()
+        };
+        let definition = client.request(&request).await?.task_definition.definition;
+        let request = ecs::ListTasks {
+            cluster: cluster.to_owned(),
+            service_name: service.service_name.clone(),
+            ..Default::default()
+        };
+        let arns = client.all_pages(request).await?;
         let tasks = describe_tasks(client, cluster, &arns).await?;
-        let request = json!({"cluster": cluster, "service": service.service_name});
-        let stateful: admin::ReplicaList = client
-            .call_quorate("DescribeReplicas", request)
-            .await?
-            .typed()?;
+        let request = admin::DescribeReplicas {
+            cluster: Some(cluster.to_owned()),
+            service: service.service_name.clone(),
+        };
+        let stateful = client.request(&request).await?;
         let groups = read_groups(client, service).await?;
 
         let mut checks = container_checks(&definition);
@@ -100,7 +104,7 @@ impl Subject {
             name: service.service_name.clone(),
             cluster: short(&service.cluster_arn).to_owned(),
             cluster_arn: service.cluster_arn.clone(),
-            network_mode: definition.typed::<ecs::TaskDefinition>()?.network_mode,
+            network_mode: definition.network_mode.unwrap_or_default().to_string(),
             replicas: read_replicas(client, cluster, &tasks, &stateful.replicas).await?,
             groups,
             checks,
@@ -123,18 +127,22 @@ pub(super) async fn describe_tasks(
     cluster: &str,
     arns: &[String],
 ) -> Result<Vec<ecs::Task>, Failure> {
-    let found: ecs::DescribeTasksResponse = client
-        .describe("DescribeTasks", json!({"cluster": cluster}), "tasks", arns)
+    let found = client
+        .request_in_batches(&ecs::DescribeTasks {
+            cluster: cluster.to_owned(),
+            tasks: arns.to_vec(),
+            ..Default::default()
+        })
         .await?
-        .typed()?;
+        .value;
     Ok(found.tasks.into_iter().map(|it| it.value).collect())
 }
 
 /// The name of a stopped task's container that outlasted its stop timeout.
 pub(super) fn killed_container(task: &ecs::Task) -> Option<String> {
     let mut containers = task.containers.iter();
-    let killed =
-        containers.find(|it| it.exit_code == Some(KILLED) && !it.reason.contains("OutOfMemory"));
+    let killed = containers
+        .find(|it| it.exit_code == Some(KILLED) && !StoppedReason::OutOfMemory.is_in(&it.reason));
     killed.map(|it| it.name.clone())
 }
 
@@ -146,15 +154,14 @@ async fn read_replicas(
 ) -> Result<Vec<Replica>, Failure> {
     let arns = BTreeSet::from_iter(tasks.iter().map(|it| &it.container_instance_arn));
     let arns = Vec::from_iter(arns.into_iter().filter(|it| !it.is_empty()).cloned());
-    let found: ecs::DescribeContainerInstancesResponse = client
-        .describe(
-            "DescribeContainerInstances",
-            json!({"cluster": cluster}),
-            "containerInstances",
-            &arns,
-        )
+    let found = client
+        .request_in_batches(&ecs::DescribeContainerInstances {
+            cluster: cluster.to_owned(),
+            container_instances: arns.clone(),
+            ..Default::default()
+        })
         .await?
-        .typed()?;
+        .value;
     let replica = |task: &ecs::Task| Replica {
         task_arn: task.task_arn.clone(),
         created_at_s: task.created_at.unwrap_or_default() as u64,
@@ -187,39 +194,46 @@ async fn read_groups(
     if arns.is_empty() {
         return Ok(Vec::new());
     }
-    Ok(target_groups(client, json!({"TargetGroupArns": arns})).await?)
+    Ok(client
+        .all_pages(elbv2::DescribeTargetGroups {
+            target_group_arns: arns.iter().map(ToString::to_string).collect(),
+            ..Default::default()
+        })
+        .await?)
 }
 
 /// The health checks of a definition's essential containers.
-pub(super) fn container_checks(definition: &Value) -> Vec<HealthCheck> {
-    let containers = list(definition, "/containerDefinitions").iter();
+pub(super) fn container_checks(definition: &TaskDefinition) -> Vec<HealthCheck> {
+    let containers = definition.container_definitions.iter();
     containers
-        .filter(|it| it["essential"] != false)
+        .filter(|container| container.is_essential())
         .filter_map(container_check)
         .collect()
 }
 
-fn container_check(container: &Value) -> Option<HealthCheck> {
-    let options = Extensions::parse(container["dockerLabels"][LABEL].as_str());
-    let check = &container["healthCheck"];
-    if check["command"][0] == "NONE" || check.is_null() && !options.image_health_check {
+fn container_check(container: &ContainerDefinition) -> Option<HealthCheck> {
+    let options = container.extensions();
+    let check = container.health_check.as_ref();
+    if check.map_or(!options.image_health_check, |check| {
+        check.command == ["NONE"]
+    }) {
         return None;
     }
     // The timing in an image is unknown, so only the overrides can make such a check count as slow.
-    let own = |name: &str, default| match check {
-        Value::Null => 0,
-        _ => check[name].as_u64().unwrap_or(default),
-    };
+    let [interval_s, timeout_s, retries] = check.map_or([0; 3], |check| {
+        [
+            check.interval.unwrap_or(30),
+            check.timeout.unwrap_or(5),
+            check.retries.unwrap_or(3),
+        ]
+        .map(i64::unsigned_abs)
+    });
     let timing = options.health_timing;
-    let interval_ms = timing
-        .interval_ms
-        .map_or(own("interval", 30) * 1000, u64::from);
-    let timeout_ms = timing
-        .timeout_ms
-        .map_or(own("timeout", 5) * 1000, u64::from);
-    let retries = timing.retries.map_or(own("retries", 3), u64::from).max(1);
+    let interval_ms = timing.interval_ms.map_or(interval_s * 1000, u64::from);
+    let timeout_ms = timing.timeout_ms.map_or(timeout_s * 1000, u64::from);
+    let retries = timing.retries.map_or(retries, u64::from).max(1);
     Some(HealthCheck {
-        owner: format!("the container {}", container["name"].as_str()?),
+        owner: format!("the container {}", container.name),
         kind: CheckKind::Container,
         // An interval starts when the previous check has ended.
         detection: Duration::from_millis((interval_ms + timeout_ms).saturating_mul(retries)),
@@ -227,16 +241,17 @@ fn container_check(container: &Value) -> Option<HealthCheck> {
 }
 
 fn group_check(group: &WithJson<elbv2::TargetGroup>) -> HealthCheck {
-    let number = |name: &str| group.json[name].as_u64().unwrap_or_default();
-    let intervals_s = number("HealthCheckIntervalSeconds") * number("UnhealthyThresholdCount");
+    let intervals_s = group.health_check_interval_seconds * group.unhealthy_threshold_count;
     HealthCheck {
         owner: format!("the target group {}", group.target_group_name),
-        kind: if group.json["HealthCheckProtocol"] == "TCP" {
+        kind: if group.health_check_protocol == "TCP" {
             CheckKind::Tcp
         } else {
             CheckKind::Http
         },
-        detection: Duration::from_secs(intervals_s + number("HealthCheckTimeoutSeconds")),
+        detection: Duration::from_secs(
+            (intervals_s + group.health_check_timeout_seconds).unsigned_abs(),
+        ),
     }
 }
 
@@ -287,10 +302,10 @@ async fn target_problem(
     tasks: usize,
 ) -> Result<Option<String>, Failure> {
     for group in groups {
-        let request = json!({"TargetGroupArn": group.target_group_arn});
-        let found: elbv2::DescribeTargetHealthOutput = elb(client, "DescribeTargetHealth", request)
-            .await?
-            .typed()?;
+        let request = elbv2::DescribeTargetHealth {
+            target_group_arn: group.target_group_arn.clone(),
+        };
+        let found: elbv2::DescribeTargetHealthOutput = client.request(&request).await?;
         let states = found
             .target_health_descriptions
             .iter()

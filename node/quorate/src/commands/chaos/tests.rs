@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use quorate_operations::admin::{ChaosFault, ChaosReport, ChaosVerdict};
 use quorate_resources::fault::{CAPABILITY, NETEM_CAPABILITY};
-use quorate_responses::admin::{ChaosFault, ChaosReport, ChaosVerdict};
 use serde_json::{Value, json};
 
 use super::fis::Ended;
@@ -75,7 +75,7 @@ fn judge(
 
 fn template(kind: FaultKind, subject: &Subject) -> Value {
     let victim = plan::victim(subject).expect("the service has a task");
-    plan::steps(&[kind], subject, &THRESHOLDS)[0].template(subject, victim, "role")
+    json!(plan::steps(&[kind], subject, &THRESHOLDS)[0].template(subject, victim, "role"))
 }
 
 fn cause_codes(kind: FaultKind, failing: Range<u64>, subject: &Subject) -> Vec<String> {
@@ -200,8 +200,9 @@ fn a_cause_is_named_only_for_the_failure_that_it_explains() {
     subject.checks[0].kind = CheckKind::Tcp;
     assert_eq!(cause_codes(Freeze, 10..40, &subject), ["no-health-check"]);
     assert!(cause_codes(Isolate, 10..40, &subject).is_empty());
-    subject.checks =
-        container_checks(&json!({"containerDefinitions": [{"name": "app", "healthCheck": {}}]}));
+    subject.checks = container_checks(&example(
+        json!({"containerDefinitions": [{"name": "app", "healthCheck": {}}]}),
+    ));
     assert_eq!(cause_codes(Freeze, 10..40, &subject), ["slow-health-check"]);
     assert_eq!(cause_codes(Isolate, 10..40, &subject), ["no-health-check"]);
     let killed = causes::find(
@@ -219,7 +220,9 @@ fn the_options_of_a_compose_service_define_its_health_check() {
     let options = json!({"imageHealthCheck": true, "healthTiming": {"intervalMs": 500, "timeoutMs": 1000, "retries": 2}});
     let container =
         json!({"name": "app", "dockerLabels": {"quorate.options": options.to_string()}});
-    let checks = container_checks(&json!({"containerDefinitions": [container, {"name": "plain"}]}));
+    let checks = container_checks(&example(
+        json!({"containerDefinitions": [container, {"name": "plain"}]}),
+    ));
     assert_eq!(
         (checks.len(), checks[0].detection),
         (1, Duration::from_secs(3))

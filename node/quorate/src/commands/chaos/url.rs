@@ -1,14 +1,13 @@
 //! Finds the URL at which a load balancer serves the tested service.
 
 use quorate_client::Client;
-use quorate_responses::{admin, elbv2};
-use serde_json::json;
+use quorate_operations::{admin, elbv2};
 use tokio::net::lookup_host;
 
 use super::subject::Subject;
-use crate::commands::lb::{elb, listeners, rules};
+use crate::commands::lb::{listeners, rules};
 use crate::failure::Failure;
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// Returns the origin and the path of the first listener or rule that forwards to the service.
 pub(super) async fn find(
@@ -19,7 +18,7 @@ pub(super) async fn find(
         let mut targets = actions
             .iter()
             .flat_map(|it| &it.forward_config.target_groups)
-            .filter(|it| it.weight > 0);
+            .filter(|it| it.weight > Some(0));
         targets.any(|target| {
             subject
                 .groups
@@ -28,11 +27,11 @@ pub(super) async fn find(
         })
     };
     for arn in subject.groups.iter().flat_map(|it| &it.load_balancer_arns) {
-        let request = json!({"LoadBalancerArns": [arn]});
-        let mut found: elbv2::DescribeLoadBalancersOutput =
-            elb(client, "DescribeLoadBalancers", request)
-                .await?
-                .typed()?;
+        let request = elbv2::DescribeLoadBalancers {
+            load_balancer_arns: vec![arn.clone()],
+            ..Default::default()
+        };
+        let mut found: elbv2::DescribeLoadBalancersOutput = client.request(&request).await?;
         let balancer = found.load_balancers.pop().unwrap_or_default();
         for listener in listeners(client, &balancer).await? {
             if listener.protocol.starts_with("HTTP") {
@@ -86,9 +85,13 @@ pub(super) async fn ingress_address(
     origin: &str,
 ) -> Option<String> {
     let authority = origin.strip_prefix("http://")?;
-    let request = json!({"cluster": subject.cluster, "service": subject.name, "url": origin});
-    let route = client.call_quorate("DescribeServiceRoute", request).await;
-    if let Ok(route) = route.and_then(Typed::typed::<admin::ServiceRoute>) {
+    let request = admin::DescribeServiceRoute {
+        cluster: Some(subject.cluster.clone()),
+        service: subject.name.clone(),
+        url: origin.to_owned(),
+    };
+    let route = client.request(&request).await;
+    if let Ok(route) = route {
         return route.addresses.first().map(ToString::to_string);
     }
     if lookup_host(authority).await.is_ok() {

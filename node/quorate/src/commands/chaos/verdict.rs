@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use quorate_responses::admin::{ChaosFault, ChaosRequests, ChaosVerdict};
+use quorate_operations::admin::{ChaosFault, ChaosRequests, ChaosVerdict};
 
 use super::plan::{FaultKind, Step};
 use super::span;

@@ -1,6 +1,6 @@
 //! Renders a test's plan and report, and the list of experiments.
 
-use quorate_responses::admin::{ChaosFault, ChaosReport, ChaosVerdict, ExperimentList};
+use quorate_operations::admin::{ChaosFault, ChaosReport, ChaosVerdict, ExperimentList};
 
 use super::TestArgs;
 use super::fis::{Ended, Role};

@@ -6,8 +6,9 @@ use std::time::Duration;
 use quorate_client::Client;
 use quorate_compose::Project;
 use quorate_compose::handover::Engine;
-use quorate_responses::project::{self, Plan};
-use serde_json::{Value, json};
+use quorate_compose::handover::{InspectedContainer, InspectedVolume};
+use quorate_operations::project::{self, Plan};
+use serde::de::DeserializeOwned;
 
 /// An engine that hangs must not block a deployment to other machines.
 const CALL_LIMIT: Duration = Duration::from_secs(20);
@@ -39,16 +40,20 @@ async fn docker(words: &[&str]) -> Result<String, Unanswered> {
 }
 
 /// Describes those of the named objects that exist.
-async fn inspect(kind: &str, names: Vec<&str>) -> Result<Vec<Value>, Unanswered> {
+async fn inspect<T: DeserializeOwned>(kind: &str, names: Vec<&str>) -> Result<Vec<T>, Unanswered> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
     let described = docker(&[vec![kind, "inspect", "--"], names].concat()).await?;
-    Ok(serde_json::from_str(&described).unwrap_or_default())
+    Ok(serde_json::from_str(&described)
+        .and_then(quorate_operations::read)
+        .unwrap_or_default())
 }
 
 /// The containers and the volumes that Docker Compose has left.
-async fn leftovers(project: &Project) -> Result<(Vec<Value>, Vec<Value>), Unanswered> {
+async fn leftovers(
+    project: &Project,
+) -> Result<(Vec<InspectedContainer>, Vec<InspectedVolume>), Unanswered> {
     let filter = format!(
         "--filter=label=com.docker.compose.project={}",
         project.written_name
@@ -62,13 +67,10 @@ async fn leftovers(project: &Project) -> Result<(Vec<Value>, Vec<Value>), Unansw
 }
 
 async fn runs_all_tasks(client: &Client, cluster: &str) -> bool {
-    let input = json!({"cluster": cluster, "targetType": "container-instance", "attributeName": "quorate.hostname"});
-    let found = client
-        .paginate("ListAttributes", input, "attributes")
-        .await
-        .unwrap_or_default();
+    let found =
+        crate::commands::instance::attribute_values(client, cluster, "quorate.hostname").await;
     crate::dev::defaults::is_dev(client)
-        || !found.is_empty() && found.iter().all(|it| it["value"] == machine_name())
+        || !found.is_empty() && found.iter().all(|it| *it == machine_name())
 }
 
 /// Asks the engine only if the plan starts to use some data, because Compose may well run a copy of a project for development.

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::Client;
 use quorate_compose::{Build, IMAGE_SOURCE, Options, Project, SOURCE_LABEL, Service};
+use quorate_operations::project::{Change, ServiceState};
 use quorate_resources::extensions::{IMAGE_ID_LABEL, REQUIRE_MOUNTS_LABEL};
 use quorate_resources::profile;
-use quorate_responses::ecs;
-use quorate_responses::project::{Change, ServiceState};
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::TaskDefinition;
 
 use super::{Result, lookup};
 use crate::commands::image::{self, build};
 use crate::commands::owner::Intended;
-use crate::response::Typed;
 
 /// The port of an image that this run neither builds, pulls nor deploys.
 const ASSUMED_PORT: u16 = 80;
@@ -27,7 +27,7 @@ struct Image {
 
 impl Image {
     /// The id of an image that cannot be pulled. A machine that cannot read the image keeps the deployed id, and so the tasks.
-    fn local_id<'a>(&'a self, before: &'a ecs::TaskDefinition) -> Option<&'a String> {
+    fn local_id<'a>(&'a self, before: &'a TaskDefinition) -> Option<&'a String> {
         if let Some(facts) = &self.facts {
             return facts.local_id.as_ref();
         }
@@ -37,15 +37,13 @@ impl Image {
     }
 
     /// The risk that a deployed service is stopped for an image that cannot be pulled.
-    fn outage(&self, service: &Service, before: &ecs::TaskDefinition) -> Option<String> {
+    fn outage(&self, service: &Service, before: &TaskDefinition) -> Option<String> {
         // The draft lacks the volumes that the deployed image declares.
-        let has_own_volume = before.volumes.iter().any(|it| {
-            let labels = &it.docker_volume_configuration.labels;
-            labels
-                .get(SOURCE_LABEL)
-                .is_some_and(|it| it == IMAGE_SOURCE)
-        });
-        let has_volumes = service.definition.get("volumes").is_some();
+        let has_own_volume = before
+            .volumes
+            .iter()
+            .any(|it| it.label(SOURCE_LABEL) == Some(IMAGE_SOURCE));
+        let has_volumes = !service.definition.volumes.is_empty();
         let stops_first =
             (service.stops_first && has_volumes || has_own_volume) && !service.is_job();
         let is_changed = !before.container_definitions.is_empty() && !has_image(before, &self.name);
@@ -55,7 +53,7 @@ impl Image {
     }
 }
 
-fn has_image(definition: &ecs::TaskDefinition, name: &str) -> bool {
+fn has_image(definition: &TaskDefinition, name: &str) -> bool {
     definition
         .container_definitions
         .iter()
@@ -85,7 +83,7 @@ pub(super) struct Images {
 }
 
 /// Whether the service was deployed without regard to its images' volumes: with several replicas, or by an earlier release.
-fn is_unchecked(definition: &ecs::TaskDefinition, desired_count: u64) -> bool {
+fn is_unchecked(definition: &TaskDefinition, desired_count: u64) -> bool {
     let containers = &definition.container_definitions;
     let has_label = |name| {
         containers
@@ -98,13 +96,13 @@ fn is_unchecked(definition: &ecs::TaskDefinition, desired_count: u64) -> bool {
 }
 
 /// Keeps what an earlier `up` learned from the images, because this machine may lack an image that another machine could read.
-fn keep_facts(before: &ecs::TaskDefinition, options: &mut Options) {
+fn keep_facts(before: &TaskDefinition, options: &mut Options) {
     let is_of_image = |name: &str| {
         before
             .volumes
             .iter()
             .filter(|it| it.name == name)
-            .filter_map(|it| it.docker_volume_configuration.labels.get(SOURCE_LABEL))
+            .filter_map(|it| it.labels().get(SOURCE_LABEL))
             .any(|it| it == IMAGE_SOURCE)
     };
     for container in &before.container_definitions {
@@ -120,7 +118,7 @@ fn keep_facts(before: &ecs::TaskDefinition, options: &mut Options) {
         let ports = container
             .port_mappings
             .iter()
-            .filter(|it| it.protocol != "udp")
+            .filter(|it| it.protocol != Some(task_definition::Protocol::Udp))
             .filter_map(|it| u16::try_from(it.container_port?).ok());
         options
             .image_ports
@@ -193,8 +191,7 @@ impl Images {
         let only_looks = self.is_dry_run || !is_selected;
         let is_unchecked =
             is_selected && service.is_single() && is_unchecked(before, desired_count);
-        let wanted: ecs::TaskDefinition = service.definition.clone().typed()?;
-        for container in wanted.container_definitions {
+        for container in &service.definition.container_definitions {
             let build = project.builds.get(&container.image);
             if !self.known.contains_key(&container.image) {
                 let name = self
@@ -241,11 +238,11 @@ impl Images {
                     ));
                 }
                 if only_looks {
-                    ports.entry(container.name).or_insert(ASSUMED_PORT);
+                    ports.entry(container.name.clone()).or_insert(ASSUMED_PORT);
                 }
                 continue;
             };
-            add_facts(container.name, facts, options);
+            add_facts(container.name.clone(), facts, options);
         }
         Ok(())
     }
@@ -269,7 +266,7 @@ impl Images {
             .check_repository(client, &sources.repository)
             .await
             .map_err(|failure| {
-                if failure.to_string().contains("belongs to the cluster") {
+                if failure.denial == Some(crate::failure::Denial::OtherOwner) {
                     failure.next(NAME_TAKEN)
                 } else {
                     failure
@@ -299,23 +296,16 @@ impl Images {
     /// Puts the images into a service's definition.
     pub(super) fn fill(&self, service: &mut Service) {
         let keeps_data = service.is_single() || service.is_stateful();
-        for container in service.definition["containerDefinitions"]
-            .as_array_mut()
-            .into_iter()
-            .flatten()
-        {
-            if let Some(image) = container["image"]
-                .as_str()
-                .and_then(|it| self.known.get(it))
-            {
-                container["image"] = image.name.as_str().into();
+        for container in &mut service.definition.container_definitions {
+            if let Some(image) = self.known.get(&container.image) {
+                container.image.clone_from(&image.name);
                 let key = (service.family.clone(), image.name.clone());
                 if let Some(id) = self.local_ids.get(&key) {
-                    container["dockerLabels"][IMAGE_ID_LABEL] = id.as_str().into();
+                    container.set_label(IMAGE_ID_LABEL, id);
                 }
             }
             if keeps_data {
-                container["dockerLabels"][REQUIRE_MOUNTS_LABEL] = "true".into();
+                container.set_label(REQUIRE_MOUNTS_LABEL, "true");
             }
         }
     }

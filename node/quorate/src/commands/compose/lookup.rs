@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_client::Client;
 use quorate_compose::{Selection, Sources};
-use quorate_responses::ecs;
-use quorate_responses::project::{Project, ProjectList, ServiceState};
-use serde_json::json;
+use quorate_operations::project::{Project, ServiceState};
+use quorate_operations::{ecs, project};
+use quorate_resources::task_definition::TaskDefinition;
 
 use super::{Result, invalid, refusal};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::target::{Target, TargetArgs};
 
 #[derive(Args, Debug, Default)]
@@ -106,29 +106,33 @@ impl ProjectArgs {
 }
 
 pub(super) async fn describe(client: &Client, name: &str) -> Result<Option<Project>> {
-    let found = client
-        .call_quorate("DescribeProjects", json!({"name": name}))
+    let mut found = client
+        .request(&project::DescribeProjects(project::Query {
+            name: Some(name.to_owned()),
+            ..Default::default()
+        }))
         .await
         .map_err(refusal)?;
-    Ok(found.typed::<ProjectList>()?.projects.pop())
+    Ok(found.projects.pop())
 }
 
 /// The definition that a service runs. It is empty if the service is not deployed.
 pub(super) async fn definition(
     client: &Client,
     service: Option<&ServiceState>,
-) -> Result<ecs::TaskDefinition> {
+) -> Result<TaskDefinition> {
     let Some(arn) = service.and_then(|it| it.task_definition.as_ref()) else {
-        return Ok(ecs::TaskDefinition::default());
+        return Ok(TaskDefinition::default());
     };
     match client
-        .call("DescribeTaskDefinition", json!({"taskDefinition": arn}))
+        .request(&ecs::DescribeTaskDefinition {
+            task_definition: arn.clone(),
+            ..Default::default()
+        })
         .await
     {
-        Err(error) if error.code() == Some("ClientException") => Ok(ecs::TaskDefinition::default()),
-        other => Ok(other?
-            .typed::<ecs::DescribeTaskDefinitionResponse>()?
-            .task_definition),
+        Err(error) if error.code() == Some("ClientException") => Ok(TaskDefinition::default()),
+        other => Ok(other?.task_definition.definition),
     }
 }
 

@@ -15,7 +15,7 @@ mod watch;
 
 use clap::{Args, Subcommand};
 use quorate_client::ClientError;
-use quorate_responses::project::{ADDRESS_IN_USE, INVALID_PROJECT, RISKS_NOT_ACCEPTED};
+use quorate_operations::project::{ADDRESS_IN_USE, INVALID_PROJECT, RISKS_NOT_ACCEPTED};
 
 pub(crate) use self::lookup::Scope;
 use super::ClientArgs;

@@ -2,8 +2,8 @@
 
 use clap::Args;
 use quorate_client::{Client, client_token};
-use quorate_responses::ecs;
-use quorate_responses::project::{Project, ServiceState, Status};
+use quorate_operations::ecs;
+use quorate_operations::project::{Project, ServiceState, Status};
 use serde_json::json;
 use tokio::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::commands::service::stable;
 use crate::commands::{ClientArgs, pair, task};
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct PsArgs {
@@ -104,7 +104,7 @@ pub(super) async fn list(args: &PsArgs, client_args: &ClientArgs) -> Result<()> 
         } else {
             format!("{}/{}", service.running_count, service.desired_count)
         };
-        let stage = if service.is_job && service.stage == quorate_responses::project::Stage::Stable
+        let stage = if service.is_job && service.stage == quorate_operations::project::Stage::Stable
         {
             "COMPLETED".to_owned()
         } else {
@@ -195,9 +195,13 @@ pub(super) async fn restart(args: &RestartArgs, client_args: &ClientArgs) -> Res
     let limit = Duration::from_secs(args.timeout);
     let mut updated = Vec::new();
     for service in &active {
-        let body = json!({"cluster": project.cluster, "service": service.family, "forceNewDeployment": true});
-        let answer: ecs::UpdateServiceResponse =
-            client.call("UpdateService", body).await?.typed()?;
+        let body = ecs::UpdateService {
+            cluster: project.cluster.clone(),
+            service: service.family.clone(),
+            force_new_deployment: true,
+            ..Default::default()
+        };
+        let answer = client.request(&body).await?;
         if ordered
             .iter()
             .any(|it| it.restarts_with.contains(&service.name))
@@ -238,27 +242,22 @@ pub(super) async fn run(args: &RunArgs, client_args: &ClientArgs) -> Result<()> 
         "nothing was started, because `quorate run` cannot forward your standard input",
     )?;
     let container = lookup::container_name(name);
-    let variables = Vec::from_iter(
-        args.env
-            .iter()
-            .map(|(name, value)| json!({"name": name, "value": value})),
-    );
-    let mut overrides = json!({"name": container, "environment": variables});
-    if !args.command.is_empty() {
-        overrides["command"] = json!(args.command);
-    }
-    let mut body = json!({
-        "cluster": project.cluster, "taskDefinition": definition, "clientToken": client_token(), "startedBy": "quorate-run",
-        "enableExecuteCommand": true, "overrides": {"containerOverrides": [overrides]},
-    });
-    if !service.network_configuration.is_null() {
-        body["networkConfiguration"] = service.network_configuration.clone();
-    }
+    let overrides = task::container_override(&container, &args.env, &args.command);
+    let body = ecs::RunTask {
+        network_configuration: service.network_configuration.clone(),
+        cluster: project.cluster.clone(),
+        task_definition: definition.clone(),
+        client_token: client_token(),
+        started_by: "quorate-run".into(),
+        enable_execute_command: true,
+        overrides: Some(ecs::TaskOverride {
+            container_overrides: vec![overrides.clone()],
+        }),
+        ..Default::default()
+    };
+
     let limit = Duration::from_secs(args.timeout);
-    let ran: ecs::DescribeTasksResponse = client
-        .call_until("RunTask", body, Instant::now() + limit)
-        .await?
-        .typed()?;
+    let ran = client.request_until(&body, Instant::now() + limit).await?;
     let Some(started) = ran.tasks.first() else {
         let failure = task::refused(&ran.failures)
             .unwrap_or_else(|| Failure::new(Exit::Failed, "no task was started"));

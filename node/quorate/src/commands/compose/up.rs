@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_client::Client;
 use quorate_compose::{Notes, Options, Project, Sources};
-use quorate_responses::project::{self, Plan, Submission};
+use quorate_operations::project::{self, Plan, Submission};
 
 use super::images::Images;
 use super::lookup::{self, ProjectArgs};
@@ -221,11 +221,7 @@ pub(super) async fn run(args: &UpArgs, client_args: &ClientArgs) -> Result<()> {
     // The project is translated twice: the draft names the images, and the images can declare volumes and ports.
     let draft = sources.translate(&options).map_err(invalid)?;
     args.check(&draft.notes)?;
-    for definition in draft
-        .services
-        .iter()
-        .filter_map(|it| it.definition.as_object())
-    {
+    for definition in draft.services.iter().map(|service| &service.definition) {
         quorate_services::volumes::policy::check_labels(definition)
             .map_err(|why| invalid(why.message()))?;
     }

@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_client::{Client, client_token};
+use quorate_client::Client;
 use quorate_compose::{Project, Service, repository_part};
-use quorate_presentation::{list, text};
-use quorate_responses::project::{
+use quorate_operations::project::{
     Action, Change, PROJECT_TAG, Specification, Submission, UPLOADS_PREFIX,
 };
-use quorate_responses::secrets::GetSecretValueResponse;
-use serde_json::json;
+use quorate_operations::secrets;
+use quorate_operations::secrets::GetSecretValueResponse;
+use quorate_resources::task_definition::ContainerDefinition;
 
 use super::{Result, watch};
 use crate::commands::image::{self, files::Files};
+use crate::commands::secret;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 pub(super) struct Uploads<'a> {
     client: &'a Client,
@@ -28,29 +29,28 @@ pub(super) struct Uploads<'a> {
     secrets: BTreeMap<&'a String, bool>,
 }
 
-/// Where a container definition refers to secrets.
-const SECRET_LISTS: [&str; 2] = ["/secrets", "/logConfiguration/secretOptions"];
 /// Variables from an `env_file` are secrets, so a project can have hundreds.
 const READS_AT_ONCE: usize = 16;
 
 /// Replaces a secret's name with one version of the secret. A new value therefore changes the task definition, and a rollback
 /// gets the old value.
-fn pin_secret(specification: &mut Specification, name: &str, stored: &GetSecretValueResponse) {
+fn pin_secret(specification: &mut Specification, name: &str, version: &secret::Version) {
     let containers = specification
         .services
         .iter_mut()
-        .filter_map(|it| it.definition["containerDefinitions"].as_array_mut())
-        .flatten();
+        .flat_map(|service| &mut service.definition.container_definitions);
     for container in containers {
-        for pointer in SECRET_LISTS {
-            let secrets = container
-                .pointer_mut(pointer)
-                .and_then(serde_json::Value::as_array_mut)
-                .into_iter()
-                .flatten();
-            for secret in secrets.filter(|it| it["valueFrom"] == name) {
-                secret["valueFrom"] = format!("{}:::{}", stored.arn, stored.version_id).into();
-            }
+        let of_log = container
+            .log_configuration
+            .iter_mut()
+            .flat_map(|log| &mut log.secret_options);
+        for secret in container
+            .secrets
+            .iter_mut()
+            .chain(of_log)
+            .filter(|secret| secret.value_from == name)
+        {
+            secret.value_from = version.reference();
         }
     }
 }
@@ -73,16 +73,8 @@ impl<'a> Uploads<'a> {
         };
         let containers = selected
             .iter()
-            .flat_map(|it| list(&it.definition, "/containerDefinitions"));
-        let used = BTreeSet::from_iter(
-            containers
-                .flat_map(|it| {
-                    SECRET_LISTS
-                        .into_iter()
-                        .flat_map(move |pointer| list(it, pointer))
-                })
-                .map(|it| text(it, "/valueFrom")),
-        );
+            .flat_map(|it| &it.definition.container_definitions);
+        let used = BTreeSet::from_iter(containers.flat_map(ContainerDefinition::secret_references));
         let mut found = Vec::new();
         for names in Vec::from_iter(project.secrets.keys()).chunks(READS_AT_ONCE) {
             found.extend(
@@ -93,7 +85,7 @@ impl<'a> Uploads<'a> {
         for ((name, value), stored) in project.secrets.iter().zip(found) {
             match stored {
                 Some(stored) if stored.secret_string == *value => {
-                    pin_secret(specification, name, &stored);
+                    pin_secret(specification, name, &secret::Version::of(stored));
                 }
                 other => uploads
                     .secrets
@@ -145,12 +137,21 @@ impl<'a> Uploads<'a> {
         }
     }
 
+    fn project_tag(&self) -> secrets::Tag {
+        secrets::Tag {
+            key: PROJECT_TAG.to_owned(),
+            value: self.project.name.clone(),
+        }
+    }
+
     async fn secret(&self, name: &str) -> Result<Option<GetSecretValueResponse>> {
-        let call = |operation| {
-            self.client
-                .call_service("secretsmanager", operation, json!({"SecretId": name}))
-        };
-        let described = match call("DescribeSecret").await {
+        let described = match self
+            .client
+            .request(&secrets::DescribeSecret {
+                secret_id: name.to_owned(),
+            })
+            .await
+        {
             Err(error) if error.code() == Some("ResourceNotFoundException") => return Ok(None),
             Err(error) if error.code() == Some("AccessDeniedException") => {
                 return Err(self.explain_denial(error.into()).await);
@@ -158,12 +159,18 @@ impl<'a> Uploads<'a> {
             other => other?,
         };
         let project = &self.project.name;
-        if !list(&described, "/Tags").contains(&json!({"Key": PROJECT_TAG, "Value": project})) {
+        if !described.tags.contains(&self.project_tag()) {
             let what =
                 format!("the secret {name} exists and does not belong to the project {project}");
             return Err(Failure::new(Exit::Failed, what).next("choose another --project-name"));
         }
-        Ok(Some(call("GetSecretValue").await?.typed()?))
+        Ok(Some(
+            self.client
+                .request(&secrets::GetSecretValue {
+                    secret_id: name.to_owned(),
+                })
+                .await?,
+        ))
     }
 
     fn set_images(&self, specification: &mut Specification) {
@@ -217,20 +224,12 @@ impl<'a> Uploads<'a> {
         }
         self.set_images(specification);
         for (name, exists) in &self.secrets {
-            let (operation, mut body) = match exists {
-                true => ("PutSecretValue", json!({"SecretId": name})),
-                false => (
-                    "CreateSecret",
-                    json!({"Name": name, "Tags": [{"Key": PROJECT_TAG, "Value": self.project.name}]}),
-                ),
+            let value = &self.project.secrets[*name];
+            let version = match exists {
+                true => secret::put(self.client, name, value).await?,
+                false => secret::create(self.client, name, value, vec![self.project_tag()]).await?,
             };
-            body["SecretString"] = self.project.secrets[*name].as_str().into();
-            body["ClientRequestToken"] = client_token().into();
-            let stored = self
-                .client
-                .call_service("secretsmanager", operation, body)
-                .await?;
-            pin_secret(specification, name, &stored.typed()?);
+            pin_secret(specification, name, &version.value);
         }
         Ok(())
     }

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use quorate_client::Client;
 use quorate_compose::Notes;
-use quorate_responses::project::{Action, ProjectList, Query, Submission, Version};
+use quorate_operations::project;
+use quorate_operations::project::{Action, ProjectList, Query, Submission, Version};
 use serde_json::json;
 
 use super::lookup::{self, ProjectArgs};
@@ -15,7 +16,7 @@ use crate::commands::ClientArgs;
 use crate::commands::logs::warn;
 use crate::commands::volume::jobs::confirm;
 use crate::render::{Format, row, show, show_text, table, time};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct DownArgs {
@@ -174,7 +175,10 @@ pub(super) async fn list(command: &ProjectCommand, client_args: &ClientArgs) -> 
     match command {
         ProjectCommand::Ls { cluster } => {
             let found = client
-                .call_quorate("DescribeProjects", json!({"cluster": cluster}))
+                .request_json(&project::DescribeProjects(Query {
+                    cluster: cluster.clone(),
+                    ..Default::default()
+                }))
                 .await
                 .map_err(refusal)?;
             show(client_args.output, &found, |found: &ProjectList| {
@@ -204,10 +208,9 @@ pub(super) async fn list(command: &ProjectCommand, client_args: &ClientArgs) -> 
                 ..Query::default()
             };
             let found: ProjectList = client
-                .call_quorate("DescribeProjects", json!(query))
+                .request(&project::DescribeProjects(query))
                 .await
-                .map_err(refusal)?
-                .typed()?;
+                .map_err(refusal)?;
             let versions = Vec::from_iter(found.projects.into_iter().flat_map(|it| it.versions));
             let rows = versions
                 .iter()

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use clap::Args;
 use quorate_client::Client;
 use quorate_compose::Notes;
-use quorate_presentation::short_task;
-use quorate_responses::ecs;
-use quorate_responses::project::{
+use quorate_operations::project::{
     Action, Plan, Project, ServiceState, Stage, Status, Submission, Version,
 };
+use quorate_operations::{ecs, project};
+use quorate_presentation::short_task;
 use serde_json::json;
 use tokio::time::{Duration, Instant, sleep};
 
@@ -19,7 +19,7 @@ use crate::commands::logs::{last_lines, warn};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, print, row, show_text, table};
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::signals::unless_interrupted;
 
 const POLL_MIN: Duration = Duration::from_millis(50);
@@ -63,8 +63,10 @@ pub(super) fn check_risks(notes: &Notes, are_accepted: bool) -> Result<()> {
 }
 
 pub(super) async fn plan(client: &Client, submission: &Submission) -> Result<Plan> {
-    let plan = client.call_quorate("PlanProject", json!(submission)).await;
-    Ok(plan.map_err(refusal)?.typed()?)
+    let plan = client
+        .request(&project::PlanProject(submission.clone()))
+        .await;
+    plan.map_err(refusal)
 }
 
 async fn submit(client: &Client, submission: &Submission) -> Result<Plan> {
@@ -72,11 +74,14 @@ async fn submit(client: &Client, submission: &Submission) -> Result<Plan> {
     // A second rollback to the previous version would undo the first.
     let is_idempotent = submission.action != Action::Rollback || submission.to_version.is_some();
     loop {
-        match client.call_quorate("ApplyProject", json!(submission)).await {
+        match client
+            .request(&project::ApplyProject(submission.clone()))
+            .await
+        {
             Err(error) if error.is_passing() && is_idempotent && began.elapsed() < SUBMIT_LIMIT => {
                 sleep(POLL_MAX).await;
             }
-            other => return Ok(other.map_err(refusal)?.typed()?),
+            other => return other.map_err(refusal),
         }
     }
 }

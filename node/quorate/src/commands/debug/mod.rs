@@ -12,14 +12,16 @@ use clap::Subcommand;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use quorate_client::{Client, ClientError};
-use quorate_responses::ecs;
+use quorate_operations::Request as _;
+use quorate_operations::ecs;
+use quorate_operations::{Paged, admin};
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use super::doctor::{self, DoctorArgs};
 use crate::failure::{Exit, Failure};
 use crate::render::show_text;
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::unit::Unit;
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,23 +162,26 @@ impl Bundle {
 
     /// Adds the cluster's state. The first two operations work without a leader.
     async fn add_control_plane(&mut self, client: &Client) -> Result<(), ClientError> {
-        for operation in [
-            "ListNodes",
-            "DescribeUpgrade",
-            "DescribeSettings",
-            "DescribeNetwork",
-            "DescribeManagedScaling",
+        for call in [
+            admin::ListNodes::default().to_call(),
+            admin::DescribeUpgrade.to_call(),
+            admin::DescribeSettings.to_call(),
+            admin::DescribeNetwork.to_call(),
+            admin::DescribeManagedScaling.to_call(),
         ] {
-            match client.call_quorate(operation, json!({})).await {
+            let operation = call.operation;
+            match client.execute(call).await {
                 Ok(answer) => self.add_json(operation, answer),
                 Err(error) if error.is_passing() => return Err(error),
                 Err(error) => self.missing.push(format!("{operation}: {error}")),
             }
         }
-        let listed: ecs::ListClustersResponse = client
-            .call("ListClusters", json!({"maxResults": LISTED_MAX}))
-            .await?
-            .typed()?;
+        let listed = client
+            .request(&ecs::ListClusters {
+                max_results: Some(LISTED_MAX as u64),
+                ..Default::default()
+            })
+            .await?;
         for cluster in &listed.cluster_arns {
             self.add_cluster(client, crate::render::short(cluster))
                 .await?;
@@ -184,59 +189,112 @@ impl Bundle {
         Ok(())
     }
 
+    /// The first page of a list. Further pages are noted as missing.
+    async fn first_page<R: Paged>(
+        &mut self,
+        client: &Client,
+        mut request: R,
+        name: &str,
+        cluster: &str,
+    ) -> Result<Vec<R::Item>, ClientError> {
+        let mut items = Vec::new();
+        let page = client.request(&request).await?;
+        if request.advance(page, &mut items) {
+            self.missing
+                .push(format!("{name} of {cluster} after the first {LISTED_MAX}"));
+        }
+        Ok(items)
+    }
+
     async fn add_cluster(&mut self, client: &Client, cluster: &str) -> Result<(), ClientError> {
-        let mut definitions = BTreeSet::new();
-        for (name, noun, member, status) in [
-            ("instances", "ContainerInstances", "containerInstance", None),
-            ("services", "Services", "service", None),
-            ("tasks", "Tasks", "task", None),
-            ("stopped-tasks", "Tasks", "task", Some("STOPPED")),
-        ] {
-            let listed = client
-                .call(
-                    &format!("List{noun}"),
-                    json!({"cluster": cluster, "maxResults": LISTED_MAX, "desiredStatus": status}),
-                )
-                .await?;
-            if listed.get("nextToken").is_some() {
-                self.missing
-                    .push(format!("{name} of {cluster} after the first {LISTED_MAX}"));
-            }
-            let arns: Vec<String> = listed[format!("{member}Arns")].clone().typed()?;
-            let described = client
-                .describe(
-                    &format!("Describe{noun}"),
-                    json!({"cluster": cluster}),
-                    &format!("{member}s"),
-                    &arns,
-                )
-                .await?;
-            let tasks = described
-                .clone()
-                .typed::<ecs::DescribeTasksResponse>()?
-                .tasks;
-            definitions.extend(tasks.into_iter().map(|task| task.value.task_definition_arn));
-            let services = described
-                .clone()
-                .typed::<ecs::DescribeServicesResponse>()?
-                .services;
-            let deployments = services
-                .into_iter()
-                .flat_map(|service| service.value.deployments);
-            definitions.extend(deployments.map(|one| one.task_definition));
-            self.add_json(&format!("clusters/{cluster}/{name}"), described);
+        self.add_instances(client, cluster).await?;
+        let mut definitions = self.add_services(client, cluster).await?;
+        for (name, status) in [("tasks", "RUNNING"), ("stopped-tasks", "STOPPED")] {
+            definitions.extend(self.add_tasks(client, cluster, name, status).await?);
         }
         let mut described = Vec::new();
         for arn in definitions {
-            match client
-                .call("DescribeTaskDefinition", json!({"taskDefinition": arn}))
-                .await
-            {
-                Ok(definition) => described.push(definition),
+            let describe = ecs::DescribeTaskDefinition {
+                task_definition: arn.clone(),
+                ..Default::default()
+            };
+            match client.request_json(&describe).await {
+                Ok(definition) => described.push(definition.json),
                 Err(error) => self.missing.push(format!("{arn}: {error}")),
             }
         }
         self.add_json(&format!("clusters/{cluster}/definitions"), described.into());
         Ok(())
+    }
+
+    async fn add_instances(&mut self, client: &Client, cluster: &str) -> Result<(), ClientError> {
+        let list = ecs::ListContainerInstances {
+            cluster: cluster.to_owned(),
+            max_results: Some(LISTED_MAX as u64),
+            ..Default::default()
+        };
+        let describe = ecs::DescribeContainerInstances {
+            cluster: cluster.to_owned(),
+            container_instances: self.first_page(client, list, "instances", cluster).await?,
+            ..Default::default()
+        };
+        let instances = client.request_in_batches(&describe).await?;
+        self.add_json(&format!("clusters/{cluster}/instances"), instances.json);
+        Ok(())
+    }
+
+    /// Returns the task definitions that the services use.
+    async fn add_services(
+        &mut self,
+        client: &Client,
+        cluster: &str,
+    ) -> Result<BTreeSet<String>, ClientError> {
+        let list = ecs::ListServices {
+            cluster: cluster.to_owned(),
+            max_results: Some(LISTED_MAX as u64),
+            ..Default::default()
+        };
+        let describe = ecs::DescribeServices {
+            cluster: cluster.to_owned(),
+            services: self.first_page(client, list, "services", cluster).await?,
+            ..Default::default()
+        };
+        let described = client.request_in_batches(&describe).await?;
+        let deployments = described
+            .services
+            .iter()
+            .flat_map(|service| &service.deployments);
+        let definitions = deployments.map(|one| one.task_definition.clone()).collect();
+        self.add_json(&format!("clusters/{cluster}/services"), described.json);
+        Ok(definitions)
+    }
+
+    /// Adds the tasks with the desired `status` as the file `name`. Returns the task definitions that they use.
+    async fn add_tasks(
+        &mut self,
+        client: &Client,
+        cluster: &str,
+        name: &str,
+        status: &str,
+    ) -> Result<BTreeSet<String>, ClientError> {
+        let list = ecs::ListTasks {
+            cluster: cluster.to_owned(),
+            max_results: Some(LISTED_MAX as u64),
+            desired_status: status.to_owned(),
+            ..Default::default()
+        };
+        let describe = ecs::DescribeTasks {
+            cluster: cluster.to_owned(),
+            tasks: self.first_page(client, list, name, cluster).await?,
+            ..Default::default()
+        };
+        let described = client.request_in_batches(&describe).await?;
+        let definitions = described
+            .tasks
+            .iter()
+            .map(|task| task.task_definition_arn.clone())
+            .collect();
+        self.add_json(&format!("clusters/{cluster}/{name}"), described.json);
+        Ok(definitions)
     }
 }

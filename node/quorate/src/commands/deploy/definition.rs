@@ -2,11 +2,10 @@
 
 use std::str::FromStr;
 
-use quorate_responses::ecs;
-use serde_json::{Map, Value, json};
+use quorate_operations::ecs;
+use quorate_resources::task_definition::TaskDefinition;
 
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
 
 /// A value of `--image`: `[CONTAINER=]IMAGE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,30 +34,16 @@ impl FromStr for NewImage {
 }
 
 /// Sets each image on its container in the definition.
-pub(super) fn replace(
-    definition: &mut Map<String, Value>,
-    images: &[NewImage],
-) -> Result<(), Failure> {
-    // This reads raw JSON, because `typed` returns nothing if any other member has the wrong type.
-    let containers = definition
-        .get("containerDefinitions")
-        .and_then(Value::as_array);
-    let name = |one: &Value| {
-        Some(
-            one.as_object()?
-                .get("name")
-                .and_then(Value::as_str)
-                .unwrap_or_default()
-                .to_owned(),
-        )
-    };
-    let names: Vec<String> = containers.into_iter().flatten().map_while(name).collect();
+pub(super) fn replace(definition: &mut TaskDefinition, images: &[NewImage]) -> Result<(), Failure> {
+    let names = Vec::from_iter(
+        definition
+            .container_definitions
+            .iter()
+            .map(|container| container.name.clone()),
+    );
     for new in images {
         let place = place(&names, new)?;
-        quorate_presentation::definition::set_image(
-            &mut definition["containerDefinitions"][place],
-            &new.image,
-        );
+        definition.container_definitions[place].set_image(&new.image);
     }
     Ok(())
 }
@@ -86,12 +71,10 @@ fn place(containers: &[String], new: &NewImage) -> Result<usize, Failure> {
 /// Checks the definition against what only the service knows: its network configuration and how many tasks it runs.
 pub(super) fn check_fits(
     service: &ecs::Service,
-    definition: &Map<String, Value>,
-    validation: &quorate_responses::admin::Validation,
+    definition: &TaskDefinition,
+    validation: &quorate_operations::admin::Validation,
 ) -> Result<(), Failure> {
-    if typed(definition).network_mode == "awsvpc"
-        && service.network_configuration.awsvpc_configuration.is_none()
-    {
+    if definition.is_awsvpc() && service.network_configuration.awsvpc_configuration.is_none() {
         return Err(Failure::new(
             Exit::Failed,
             "the definition uses networkMode awsvpc, and the service has no networkConfiguration",
@@ -111,21 +94,19 @@ pub(super) fn check_fits(
 }
 
 /// Whether an essential container has a health check. Without a check, a task counts as healthy after it has run for a while.
-pub(super) fn has_health_check(definition: &Map<String, Value>) -> bool {
-    typed(definition)
+pub(super) fn has_health_check(definition: &TaskDefinition) -> bool {
+    definition
         .container_definitions
         .iter()
-        .any(|one| one.essential != Some(false) && one.health_check.is_some())
-}
-
-/// Parses the definition. The result is empty if a member has the wrong type; the API then rejects the definition and names the member.
-fn typed(definition: &Map<String, Value>) -> ecs::TaskDefinition {
-    json!(definition).typed().unwrap_or_default()
+        .any(|one| one.is_essential() && one.health_check.is_some())
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use serde_json::Map;
+    use serde_json::Value;
+    use serde_json::json;
 
     use quorate_presentation::definition::registrable;
 
@@ -147,23 +128,33 @@ mod tests {
         answer
     }
 
-    #[test]
-    fn all_stays_but_the_image() {
-        let mut definition = registrable(described());
-        replace(&mut definition, &["web:2".parse().unwrap()]).unwrap();
-        let expected = json!({
-            "family": "web", "networkMode": "bridge", "memory": "128", "volumes": [], "tags": [{"key": "team", "value": "blue"}],
-            "containerDefinitions": [{"name": "app", "image": "web:2", "environment": [{"name": "A", "value": "B"}]}],
-        });
-        assert_eq!(Value::Object(definition), expected);
+    fn registered_again() -> TaskDefinition {
+        crate::response::example::<ecs::DescribeTaskDefinitionResponse>(described().into())
+            .into_registrable()
     }
 
     #[test]
-    fn a_member_of_the_wrong_type_is_left_for_the_api_to_refuse() {
+    fn all_stays_but_the_image() {
+        let mut definition = registered_again();
+        replace(&mut definition, &["web:2".parse().unwrap()]).unwrap();
+        let expected = json!({
+            "family": "web", "networkMode": "bridge", "memory": "128", "tags": [{"key": "team", "value": "blue"}],
+            "containerDefinitions": [{"name": "app", "image": "web:2", "environment": [{"name": "A", "value": "B"}]}],
+        });
+        assert_eq!(json!(definition), expected);
+    }
+
+    #[test]
+    fn a_member_of_the_wrong_type_is_named() {
         let mut definition = registrable(described());
         definition["containerDefinitions"][0]["essential"] = json!("true");
-        replace(&mut definition, &["app=web:2".parse().unwrap()]).unwrap();
-        assert_eq!(definition["containerDefinitions"][0]["image"], "web:2");
+        let failure = crate::input_file::parse_definition(definition).unwrap_err();
+        assert!(
+            failure
+                .to_string()
+                .contains("containerDefinitions[0].essential"),
+            "{failure}"
+        );
     }
 
     #[test]
@@ -174,18 +165,17 @@ mod tests {
 
     #[test]
     fn among_several_containers_the_image_says_which() {
-        let mut definition = registrable(described());
+        let mut definition = registered_again();
         let second = json!({"name": "log", "image": "log:1", "essential": false, "healthCheck": {"command": ["CMD", "true"]}});
-        definition["containerDefinitions"]
-            .as_array_mut()
-            .unwrap()
-            .push(second);
+        definition
+            .container_definitions
+            .push(crate::response::example(second));
         let failure = replace(&mut definition, &["web:2".parse().unwrap()]).unwrap_err();
         let expected = "the definition has 2 containers\n  next: choose one with --image CONTAINER=web:2: app, log";
         assert_eq!((failure.code, failure.to_string().as_str()), (2, expected));
         let images = ["log=log@sha256:12", "app=web:2"].map(|word| word.parse().unwrap());
         replace(&mut definition, &images).unwrap();
-        let images = [0, 1].map(|place| &definition["containerDefinitions"][place]["image"]);
+        let images = [0, 1].map(|place| &definition.container_definitions[place].image);
         assert_eq!(images, ["web:2", "log@sha256:12"]);
         assert!(replace(&mut definition, &["db=x".parse().unwrap()]).is_err());
         assert!(!has_health_check(&definition));

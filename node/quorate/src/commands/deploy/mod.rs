@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, ClientError};
+use quorate_operations::{admin, ecs};
 use quorate_presentation::cause::Cause;
-use quorate_presentation::definition::registrable;
-use quorate_responses::{admin, ecs};
-use serde_json::{Map, Value, json};
+use quorate_resources::task_definition::TaskDefinition;
 use tokio::time::{Instant, sleep};
 
 use self::definition::{NewImage, has_health_check, replace};
@@ -23,7 +22,7 @@ use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::input_file;
 use crate::render::short;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 use crate::signals::ShutdownSignals;
 
 /// The interval between polls.
@@ -131,32 +130,47 @@ async fn begin(
 ) -> Result<Target, Failure> {
     let client = client_args.access.client()?;
     let deadline = Instant::now() + BEGIN_LIMIT;
-    let call =
-        async |operation: &str, body: Value| client.call_until(operation, body, deadline).await;
-    let body = json!({"cluster": args.cluster, "services": [args.service]});
-    let services: ecs::DescribeServicesResponse = call("DescribeServices", body).await?.typed()?;
+    let services = client
+        .request_until(
+            &ecs::DescribeServices::one(&args.cluster, &args.service),
+            deadline,
+        )
+        .await?;
     let Some(service) = services.services.first() else {
         return Err(Failure::no_service(&args.service, &args.cluster));
     };
-    let current = json!({"taskDefinition": service.task_definition, "include": ["TAGS"]});
-    let current = call("DescribeTaskDefinition", current).await?;
+    let current = ecs::DescribeTaskDefinition {
+        task_definition: service.task_definition.clone(),
+        include: vec!["TAGS".into()],
+    };
+    let current = client
+        .request_until(&current, deadline)
+        .await?
+        .value
+        .into_registrable();
     let definition = wanted(args, current)?;
     check_deployable(&client, service, &definition).await?;
     let has_health_check = has_health_check(&definition);
     // Retried if its outcome is unknown: an unused revision is harmless.
-    let registered = call("RegisterTaskDefinition", Value::Object(definition)).await?;
-    let arn = registered
-        .typed::<ecs::DescribeTaskDefinitionResponse>()?
-        .task_definition
-        .task_definition_arn;
+    let registered = client.request_until(&definition, deadline).await?;
+    let arn = registered.value.task_definition.task_definition_arn;
     screen.say(&format!("registered {}", short(&arn)))?;
 
     // Retrying is safe here too: repeating the same definition starts no second deployment.
-    let update = json!({"cluster": args.cluster, "service": args.service, "taskDefinition": arn});
-    let updated = call("UpdateService", update).await?.typed()?;
+    let update = ecs::UpdateService {
+        cluster: args.cluster.clone(),
+        service: args.service.clone(),
+        task_definition: arn.clone(),
+        ..Default::default()
+    };
+    let updated = client.request_until(&update, deadline).await?;
     let deployment = deployment_of(&updated, &arn)?;
-    let filter = json!({"cluster": args.cluster, "service": args.service});
-    let rollouts = call("ListServiceDeployments", filter).await?.typed()?;
+    let filter = ecs::ListServiceDeployments {
+        cluster: args.cluster.clone(),
+        service: args.service.clone(),
+        ..Default::default()
+    };
+    let rollouts = client.request_until(&filter, deadline).await?;
     let target = Target {
         cluster: args.cluster.clone(),
         service: service.service_name.clone(),
@@ -181,38 +195,29 @@ async fn begin(
 async fn check_deployable(
     client: &Client,
     service: &ecs::Service,
-    definition: &Map<String, Value>,
+    definition: &TaskDefinition,
 ) -> Result<(), Failure> {
     let validated = match client
-        .call_quorate("ValidateTaskDefinition", Value::Object(definition.clone()))
+        .request(&admin::ValidateTaskDefinition(
+            definition.to_object().into(),
+        ))
         .await
     {
         // During an election, the calls that follow wait for a leader.
-        Err(error) if error.is_passing() => Value::Null,
+        Err(error) if error.is_passing() => admin::Validation::default(),
         answer => answer?,
     };
-    definition::check_fits(
-        service,
-        definition,
-        &validated.typed::<admin::Validation>()?,
-    )
+    definition::check_fits(service, definition, &validated)
 }
 
 /// The definition to register: the file's, else the service's, with the images that are to be deployed.
-fn wanted(args: &DeployArgs, current: Value) -> Result<Map<String, Value>, Failure> {
-    let Value::Object(current) = current else {
-        unreachable!("the client gives objects")
-    };
-    let current = registrable(current);
+fn wanted(args: &DeployArgs, current: TaskDefinition) -> Result<TaskDefinition, Failure> {
     let mut definition = match &args.file {
         None => current,
         Some(file) => {
-            let mut given = registrable(input_file::object(file)?);
-            input_file::check_members(file, "RegisterTaskDefinition", &given)?;
-            if let (None, Some(family)) = (given.get("family"), current.get("family")) {
-                given.insert("family".into(), family.clone());
-            }
-            given
+            let mut given = input_file::definition(file)?;
+            given.entry("family").or_insert(current.family.into());
+            input_file::parse_definition(given)?
         }
     };
     replace(&mut definition, &args.images)?;
@@ -279,14 +284,12 @@ async fn poll(
     target: &Target,
     watch: &Watch,
 ) -> Result<PollResponses, ClientError> {
-    let body = json!({"serviceDeploymentArns": [target.arn]});
-    let mut rollouts: ecs::DescribeServiceDeploymentsResponse = client
-        .call("DescribeServiceDeployments", body)
-        .await?
-        .typed()?;
-    let body = json!({"cluster": target.cluster, "services": [target.service]});
-    let mut services: ecs::DescribeServicesResponse =
-        client.call("DescribeServices", body).await?.typed()?;
+    let body = ecs::DescribeServiceDeployments {
+        service_deployment_arns: vec![target.arn.clone()],
+    };
+    let mut rollouts = client.request(&body).await?;
+    let body = ecs::DescribeServices::one(&target.cluster, &target.service);
+    let mut services = client.request(&body).await?;
     let rollout = rollouts.service_deployments.pop().unwrap_or_default();
     let service = services.services.pop().unwrap_or_default().value;
     let tasks = match Watch::wants_tasks(&service, &rollout) {
@@ -311,14 +314,21 @@ async fn tasks_of(
     target: &Target,
     status: &str,
 ) -> Result<Vec<ecs::Task>, ClientError> {
-    let filter =
-        json!({"cluster": target.cluster, "serviceName": target.service, "desiredStatus": status});
-    let arns = list_all(client, "ListTasks", filter, "taskArns").await?;
-    let body = json!({"cluster": target.cluster});
-    let found: ecs::DescribeTasksResponse = client
-        .describe("DescribeTasks", body, "tasks", &arns)
+    let filter = ecs::ListTasks {
+        cluster: target.cluster.clone(),
+        service_name: target.service.clone(),
+        desired_status: status.to_owned(),
+        ..Default::default()
+    };
+    let arns = client.all_pages(filter).await?;
+    let found = client
+        .request_in_batches(&ecs::DescribeTasks {
+            cluster: target.cluster.clone(),
+            tasks: arns.clone(),
+            ..Default::default()
+        })
         .await?
-        .typed()?;
+        .value;
     Ok(found.tasks.into_iter().map(|task| task.value).collect())
 }
 
@@ -327,12 +337,11 @@ async fn with_output(client: &Client, target: &Target, cause: Cause) -> Cause {
     let Some(task) = &cause.task else {
         return cause;
     };
-    let body = json!({"cluster": target.cluster, "tasks": [task]});
-    match client
-        .call_quorate("DescribeTaskOutput", body)
-        .await
-        .and_then(Value::typed)
-    {
+    let body = admin::DescribeTaskOutput {
+        cluster: Some(target.cluster.clone()),
+        tasks: vec![task.clone()],
+    };
+    match client.request(&body).await {
         Ok(answer) => cause.with_output(&answer),
         Err(_) => cause,
     }
@@ -409,17 +418,17 @@ fn interrupted_early(service: &str) -> Failure {
 
 /// Only the progress display depends on it, so a failed call gives the default.
 async fn healthy_after(client: &Client) -> Duration {
-    let settings = client.call_quorate("DescribeSettings", json!({})).await;
-    settings
-        .and_then(Value::typed)
-        .map_or(watch::HEALTHY_AFTER_DEFAULT, |it: admin::Settings| {
-            Duration::from_millis(it.healthy_after_ms)
-        })
+    let settings = client.request(&admin::DescribeSettings).await;
+    settings.map_or(watch::HEALTHY_AFTER_DEFAULT, |it: admin::Settings| {
+        Duration::from_millis(it.healthy_after_ms)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+
+    use serde_json::json;
 
     use super::*;
     use crate::response::example;

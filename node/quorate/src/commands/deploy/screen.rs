@@ -294,47 +294,30 @@ fn json_lines(target: &Target, view: &View) -> String {
         return String::new();
     }
     let progress = &view.progress;
-    let mut shown = json!({
-        "elapsedSeconds": seconds(view.at),
-        "serviceDeploymentArn": target.arn,
-        "status": progress.status,
-        "desiredCount": progress.desired,
-        "runningCount": progress.running,
-        "pendingCount": progress.pending,
-        "failedTasks": progress.failed,
-        "events": view.events,
-    });
-    if let Some(healthy) = progress.healthy {
-        shown["healthyCount"] = json!(healthy);
-    }
-    if let Some(hook) = &progress.hook {
-        shown["hookId"] = json!(hook);
-    }
-    if let Some((stage, percent)) = &progress.traffic {
-        (shown["lifecycleStage"], shown["productionTrafficWeight"]) =
-            (json!(stage), json!(percent.parse::<f64>().ok()));
-    }
-    if let Some(cause) = &view.cause {
-        shown["cause"] = json!(cause.what);
-    }
-    format!("{shown}\n")
+    let traffic = progress.traffic.as_ref();
+    json_line(
+        &json!({ "elapsedSeconds": seconds(view.at), "serviceDeploymentArn": target.arn, "status": progress.status, "desiredCount": progress.desired, "runningCount": progress.running, "pendingCount": progress.pending, "failedTasks": progress.failed, "events": view.events, "healthyCount": progress.healthy, "hookId": progress.hook, "lifecycleStage": traffic.map(|(stage, _)| stage), "productionTrafficWeight": traffic.and_then(|(_, percent)| percent.parse::<f64>().ok()), "cause": view.cause.as_ref().map(|cause| &cause.what) }),
+    )
 }
 
 /// The final JSON line, with the outcome.
 fn json_end(at: Duration, outcome: Outcome, cause: Option<&Cause>) -> String {
-    let mut end = json!({"elapsedSeconds": seconds(at), "outcome": outcome.name()});
-    if let Some(cause) = cause {
-        end["cause"] = json!(cause.what);
-        if !cause.printed.is_empty() {
-            end["lastOutput"] = json!(cause.printed);
-        }
-    }
-    format!("{end}\n")
+    let printed = cause
+        .map(|cause| &cause.printed)
+        .filter(|printed| !printed.is_empty());
+    json_line(
+        &json!({"elapsedSeconds": seconds(at), "outcome": outcome.name(), "cause": cause.map(|cause| &cause.what), "lastOutput": printed}),
+    )
+}
+
+/// An object on one line, without the members that are absent.
+fn json_line(object: &Value) -> String {
+    format!("{}\n", quorate_resources::without_nulls(object))
 }
 
 /// Converts to seconds, rounded to one decimal.
-fn seconds(at: Duration) -> Value {
-    json!((at.as_secs_f64() * 10.0).round() / 10.0)
+fn seconds(at: Duration) -> f64 {
+    (at.as_secs_f64() * 10.0).round() / 10.0
 }
 
 #[cfg(test)]

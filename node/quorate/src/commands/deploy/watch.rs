@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use quorate_operations::ecs;
 use quorate_presentation::cause::Cause;
-use quorate_responses::ecs;
 
 /// The `healthy-after` setting that is assumed if the nodes do not report it.
 pub(super) const HEALTHY_AFTER_DEFAULT: Duration = Duration::from_secs(40);

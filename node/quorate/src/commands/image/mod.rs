@@ -7,17 +7,16 @@ pub(super) mod push;
 
 use clap::Subcommand;
 use quorate_client::Client;
+use quorate_operations::{admin, ecr};
 use quorate_presentation::bytes;
-use quorate_responses::{admin, ecr};
 use quorate_services::ecr::names::{is_host, is_repository_name, is_tag};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::ClientArgs;
 use crate::commands::owner::Intended;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show_text, table, time};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ImageCommand {
@@ -99,36 +98,13 @@ pub(super) fn split(image: &str) -> Result<(&str, &str), Failure> {
     Ok((repository, reference))
 }
 
-async fn all_pages<P: DeserializeOwned + Default, T>(
-    client: &Client,
-    operation: &str,
-    mut input: Value,
-    open: fn(P) -> (Vec<T>, Option<String>),
-) -> Result<Vec<T>, Failure> {
-    let mut all = Vec::new();
-    loop {
-        let (items, token) = open(
-            client
-                .call_quorate(operation, input.clone())
-                .await?
-                .typed()?,
-        );
-        all.extend(items);
-        match token {
-            Some(token) => input["nextToken"] = token.into(),
-            None => return Ok(all),
-        }
-    }
-}
-
 async fn images(client: &Client, repository: &str) -> Result<Vec<admin::ImageSummary>, Failure> {
-    all_pages(
-        client,
-        "ListImageSummaries",
-        json!({"repositoryName": repository}),
-        |it: admin::ImageList| (it.images, it.next_token),
-    )
-    .await
+    Ok(client
+        .all_pages(admin::ListImageSummaries {
+            repository_name: repository.to_owned(),
+            ..Default::default()
+        })
+        .await?)
 }
 
 /// Lists a repository's images, newest first. The list is empty if the repository does not exist.
@@ -238,13 +214,9 @@ pub(super) async fn inspect_or_pull(
 }
 
 async fn list(client: &Client, only: Option<String>, output: Format) -> Result<(), Failure> {
-    let mut repositories = all_pages(
-        client,
-        "ListRepositorySummaries",
-        json!({}),
-        |it: admin::RepositoryList| (it.repositories, it.next_token),
-    )
-    .await?;
+    let mut repositories = client
+        .all_pages(admin::ListRepositorySummaries::default())
+        .await?;
     repositories.retain(|it| only.as_ref().is_none_or(|name| *name == it.name));
     let (mut all, mut rows) = (Vec::new(), Vec::new());
     for name in only.map_or_else(
@@ -331,25 +303,19 @@ async fn remove(
         )
         .next("add --force to remove the image anyway"));
     }
-    let id = if is_tag(reference) {
-        json!({"imageTag": reference, "imageDigest": image.digest})
-    } else {
-        json!({"imageDigest": image.digest})
+    let tag = if is_tag(reference) { reference } else { "" };
+    let id = ecr::ImageIdentifier {
+        image_tag: tag.to_owned(),
+        image_digest: image.digest.clone(),
     };
     let answer = client
-        .call_service(
-            "ecr",
-            "BatchDeleteImage",
-            json!({"repositoryName": repository, "imageIds": [id]}),
-        )
+        .request_json(&ecr::BatchDeleteImage {
+            repository_name: repository.to_owned(),
+            image_ids: vec![id.clone()],
+        })
         .await?;
-    match answer
-        .clone()
-        .typed::<ecr::BatchDeleteImageResponse>()?
-        .failures
-        .pop()
-    {
-        Some(failure) => Err(Failure::new(Exit::Failed, failure.failure_reason)),
+    match answer.failures.last() {
+        Some(failure) => Err(Failure::new(Exit::Failed, failure.failure_reason.clone())),
         None => show_text(output, &answer, &format!("Removed {name}\n")),
     }
 }

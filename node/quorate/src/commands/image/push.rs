@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::{Method, Response};
 use quorate_blobstore::{Digest, sha256};
 use quorate_client::{Client, DEFAULT_TIMEOUT};
+use quorate_operations::{admin, ecr};
 use quorate_presentation::bytes;
-use quorate_responses::admin;
 use quorate_services::ecr::manifest::{Manifest, OCI_MANIFEST};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ use super::archive::Archive;
 use crate::commands::owner::Intended;
 use crate::commands::registry::authorization;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 const PIECE_BYTES: u64 = 8 << 20;
 /// The timeouts allow for uploading a chunk over a slow link, and for the nodes to replicate a whole layer.
@@ -107,27 +107,17 @@ pub(super) async fn facts(
     else {
         return Ok(None);
     };
-    let config: Value = serde_json::from_slice(
-        remote
-            .request(
-                Method::GET,
-                &format!("blobs/{}", config.digest),
-                Bytes::new(),
-            )
-            .await?
-            .body(),
-    )
-    .unwrap_or_default();
-    let [volumes, ports] = ["Volumes", "ExposedPorts"].map(|member| {
-        config["config"][member]
-            .as_object()
-            .into_iter()
-            .flat_map(|it| it.keys().cloned())
-            .collect()
-    });
+    let blob = remote
+        .request(
+            Method::GET,
+            &format!("blobs/{}", config.digest),
+            Bytes::new(),
+        )
+        .await?;
+    let declared = ImageConfig::parse(blob.body()).config;
     Ok(Some(quorate_agent::ImageFacts {
-        volumes,
-        ports,
+        volumes: declared.volumes.into_keys().collect(),
+        ports: declared.exposed_ports.into_keys().collect(),
         ..Default::default()
     }))
 }
@@ -168,10 +158,34 @@ pub(super) fn progress(text: &str, is_final: bool) {
     };
 }
 
-/// The digests of an image's uncompressed layers.
-fn diff_ids(config: &[u8]) -> Vec<String> {
-    let config: Value = serde_json::from_slice(config).unwrap_or_default();
-    Vec::deserialize(&config["rootfs"]["diff_ids"]).unwrap_or_default()
+/// The members of an OCI image's configuration that Quorate reads.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ImageConfig {
+    config: Declared,
+    rootfs: RootFileSystem,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Declared {
+    volumes: BTreeMap<String, Value>,
+    exposed_ports: BTreeMap<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RootFileSystem {
+    /// The digests of the uncompressed layers.
+    diff_ids: Vec<String>,
+}
+
+impl ImageConfig {
+    fn parse(bytes: &[u8]) -> Self {
+        serde_json::from_slice(bytes)
+            .and_then(quorate_operations::read)
+            .unwrap_or_default()
+    }
 }
 
 fn next_piece(content: &mut impl Read) -> io::Result<Option<Bytes>> {
@@ -243,7 +257,7 @@ impl<'a> Remote<'a> {
             contents.layers.unwrap_or_default(),
         );
         let (ids, known, mut layers) = (
-            diff_ids(&config),
+            ImageConfig::parse(&config).rootfs.diff_ids,
             self.known_layers().await.unwrap_or_default(),
             Vec::new(),
         );
@@ -304,14 +318,13 @@ impl<'a> Remote<'a> {
 
     /// The descriptors of layers that a node can serve, by their uncompressed digest.
     async fn known_layers(&self) -> Result<BTreeMap<String, Value>, Failure> {
-        let input = json!({"repositoryName": self.repository, "maxResults": COMPARED_IMAGES});
-        let (newest, mut known) = (
-            self.client
-                .call_quorate("ListImageSummaries", input)
-                .await?
-                .typed::<admin::ImageList>()?,
-            BTreeMap::new(),
-        );
+        let request = admin::ListImageSummaries {
+            repository_name: self.repository.to_owned(),
+            max_results: Some(COMPARED_IMAGES as u64),
+            ..Default::default()
+        };
+        let newest = self.client.request(&request).await?;
+        let mut known = BTreeMap::new();
         for image in newest.images.iter().filter(|it| it.status == "AVAILABLE") {
             let manifest = self
                 .request(
@@ -335,7 +348,9 @@ impl<'a> Remote<'a> {
                     Bytes::new(),
                 )
                 .await?;
-            for (id, layer) in diff_ids(config.body())
+            for (id, layer) in ImageConfig::parse(config.body())
+                .rootfs
+                .diff_ids
                 .into_iter()
                 .zip(layers)
                 .filter(|(_, it)| it.media_type.ends_with("gzip"))
@@ -367,11 +382,9 @@ impl<'a> Remote<'a> {
         {
             match self
                 .client
-                .call_service(
-                    "ecr",
-                    "CreateRepository",
-                    json!({"repositoryName": self.repository}),
-                )
+                .request(&ecr::CreateRepository {
+                    repository_name: self.repository.to_owned(),
+                })
                 .await
             {
                 Ok(_) => progress(&format!("created the repository {}", self.repository), true),

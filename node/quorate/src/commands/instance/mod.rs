@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, ClientError};
-use quorate_responses::{WithJson, admin, ecs};
+use quorate_operations::{WithJson, admin, ecs};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -15,7 +15,7 @@ use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, row, short, show_text, table, time};
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 
 /// ECS's limit for one UpdateContainerInstancesState.
 const CHANGED_AT_ONCE: usize = 10;
@@ -109,12 +109,14 @@ pub(crate) async fn run(
     match command {
         InstanceCommand::Ls { cluster } => {
             let instances = describe_all(&client, &cluster).await?;
-            // An older node or a limited key gives no summaries.
+            // A limited key gives no summaries.
             let summaries = client
-                .call_quorate("ListInstanceSummaries", json!({"cluster": cluster}))
+                .request(&admin::ListInstanceSummaries(admin::SummaryRequest {
+                    cluster: Some(cluster.clone()),
+                    ..Default::default()
+                }))
                 .await;
-            let summaries: admin::InstanceSummaryList =
-                summaries.and_then(|it| it.typed()).unwrap_or_default();
+            let summaries: admin::InstanceSummaryList = summaries.unwrap_or_default();
             let text = instances_table(&instances) + &sites_table(&summaries.instances);
             show_text(client_args.output, &instances, &text)
         }
@@ -136,12 +138,13 @@ pub(crate) async fn run(
 }
 
 async fn describe(client: &Client, which: &InstancesArgs) -> Result<Instances, ClientError> {
-    let body = json!({"cluster": which.cluster, "include": [HEALTH]});
-    let member = "containerInstances";
     client
-        .describe("DescribeContainerInstances", body, member, &which.instances)
-        .await?
-        .with_json()
+        .request_in_batches(&ecs::DescribeContainerInstances {
+            cluster: which.cluster.clone(),
+            include: vec![HEALTH.to_owned()],
+            container_instances: which.instances.clone(),
+        })
+        .await
 }
 
 async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<(), Failure> {
@@ -168,10 +171,11 @@ async fn give_up(client: &Client, args: GiveUpArgs, output: Format) -> Result<()
         false => tasks_left(&describe(client, &which).await?),
     };
     for instance in &instances {
-        let input = json!({"cluster": args.cluster, "containerInstance": instance});
-        client
-            .call_quorate("GiveUpContainerInstance", input)
-            .await?;
+        let input = admin::GiveUpContainerInstance {
+            cluster: Some(args.cluster.clone()),
+            container_instance: instance.clone(),
+        };
+        client.request(&input).await?;
     }
     if instances.is_empty() {
         let none = format!(
@@ -219,15 +223,22 @@ async fn set_status(
 ) -> Result<Instances, Failure> {
     let (mut changed, mut failures) = (Vec::new(), Vec::new());
     for some in which.instances.chunks(CHANGED_AT_ONCE) {
-        let body = json!({"cluster": which.cluster, "containerInstances": some, "status": status});
-        let answer: ecs::DescribeContainerInstancesResponse = client
-            .call("UpdateContainerInstancesState", body)
-            .await?
-            .typed()?;
+        let body = ecs::UpdateContainerInstancesState {
+            cluster: which.cluster.clone(),
+            container_instances: some.to_vec(),
+            status: status.to_owned(),
+        };
+        let answer = client.request(&body).await?;
         changed.extend(answer.container_instances);
         failures.extend(answer.failures);
     }
-    Ok(json!({"containerInstances": changed, "failures": failures}).with_json()?)
+    Ok(WithJson {
+        json: json!({"containerInstances": changed, "failures": failures}),
+        value: ecs::DescribeContainerInstancesResponse {
+            container_instances: changed,
+            failures,
+        },
+    })
 }
 
 /// Waits until nothing is left on the instances.
@@ -298,22 +309,19 @@ fn refused(answer: &Instances) -> Option<Failure> {
 
 /// Every instance of a cluster, described.
 pub(crate) async fn describe_all(client: &Client, cluster: &str) -> Result<Instances, Failure> {
-    let arns = list_all(
-        client,
-        "ListContainerInstances",
-        json!({"cluster": cluster}),
-        "containerInstanceArns",
-    )
-    .await?;
+    let arns = client
+        .all_pages(ecs::ListContainerInstances {
+            cluster: cluster.to_owned(),
+            ..Default::default()
+        })
+        .await?;
     Ok(client
-        .describe(
-            "DescribeContainerInstances",
-            json!({"cluster": cluster, "include": [HEALTH]}),
-            "containerInstances",
-            &arns,
-        )
-        .await?
-        .with_json()?)
+        .request_in_batches(&ecs::DescribeContainerInstances {
+            cluster: cluster.to_owned(),
+            include: vec![HEALTH.to_owned()],
+            container_instances: arns.clone(),
+        })
+        .await?)
 }
 
 fn instances_table(answer: &Instances) -> String {
@@ -399,6 +407,18 @@ fn free_of(instance: &ecs::ContainerInstance, resource: &str) -> String {
         amount(&instance.remaining_resources),
         amount(&instance.registered_resources)
     )
+}
+
+/// The values that a cluster's instances have for one attribute. Empty if the call fails.
+pub(crate) async fn attribute_values(client: &Client, cluster: &str, name: &str) -> Vec<String> {
+    let request = ecs::ListAttributes {
+        cluster: cluster.to_owned(),
+        target_type: "container-instance".into(),
+        attribute_name: name.to_owned(),
+        ..Default::default()
+    };
+    let found = client.all_pages(request).await.unwrap_or_default();
+    found.into_iter().map(|attribute| attribute.value).collect()
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::admin::{VolumeList, VolumeLocation};
-use serde_json::json;
+use quorate_operations::admin::{VolumeList, VolumeLocation};
+use quorate_operations::{admin, ecs};
 
 use super::{DrainArgs, InstancesArgs, describe, empty, instances_table, refused, set_status};
 use crate::commands::volume::jobs::{move_all, note};
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, short, show_text};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct RemoveArgs {
@@ -95,8 +95,12 @@ async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
         check_no_volumes(client, which, &alive).await?;
     }
     for instance in registered {
-        let input = json!({"cluster": which.cluster, "containerInstance": instance.container_instance_arn, "force": true});
-        client.call("DeregisterContainerInstance", input).await?;
+        let input = ecs::DeregisterContainerInstance {
+            cluster: which.cluster.clone(),
+            container_instance: instance.container_instance_arn.clone(),
+            force: true,
+        };
+        client.request(&input).await?;
     }
     if args.force
         && let Ok(list) = volumes_on(client, which).await
@@ -114,9 +118,11 @@ async fn remove(client: &Client, args: &RemoveArgs) -> Result<(), Failure> {
 /// Refuses to remove an instance whose data a service or a job would silently lose.
 async fn check_no_local_data(client: &Client, which: &InstancesArgs) -> Result<(), Failure> {
     let list: VolumeList = client
-        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
-        .await?
-        .typed()?;
+        .request(&admin::ListVolumes(admin::VolumeRequest {
+            cluster: Some(which.cluster.clone()),
+            ..Default::default()
+        }))
+        .await?;
     let mut holders = list.instances_with_local_data.iter().map(|arn| short(arn));
     match holders.find(|holder| which.instances.iter().any(|it| short(it) == *holder)) {
         Some(holder) => Err(Failure::new(Exit::Failed, format!("nothing was removed: a service or a job has its data in a host path or a shared Docker volume of {holder}"))
@@ -131,9 +137,11 @@ async fn volumes_on(
     which: &InstancesArgs,
 ) -> Result<Vec<VolumeLocation>, Failure> {
     let list: VolumeList = client
-        .call_quorate("ListVolumes", json!({"cluster": which.cluster}))
-        .await?
-        .typed()?;
+        .request(&admin::ListVolumes(admin::VolumeRequest {
+            cluster: Some(which.cluster.clone()),
+            ..Default::default()
+        }))
+        .await?;
     let is_named = |volume: &VolumeLocation| {
         which
             .instances

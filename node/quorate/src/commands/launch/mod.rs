@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::{admin, ecs};
-use serde_json::json;
+use quorate_operations::{admin, ecs};
 
 use super::ClientArgs;
 use super::lb::verify::refusal;
 use crate::failure::Failure;
 use crate::render::show_text;
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct LaunchArgs {
@@ -101,13 +100,9 @@ async fn service(
     cluster: &str,
     name: &str,
 ) -> Result<Option<ecs::Service>, Failure> {
-    let mut found: ecs::DescribeServicesResponse = client
-        .call(
-            "DescribeServices",
-            json!({"cluster": cluster, "services": [name]}),
-        )
-        .await?
-        .typed()?;
+    let mut found = client
+        .request(&ecs::DescribeServices::one(cluster, name))
+        .await?;
     Ok(found
         .services
         .pop()
@@ -121,10 +116,9 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
     wait_for_draining(&client, args, &name).await?;
     let request = Box::pin(args.request(&client, &name)).await?;
     let launched: admin::Launched = client
-        .call_quorate("LaunchService", json!(request))
+        .request(&admin::LaunchService(request))
         .await
-        .map_err(refusal)?
-        .typed()?;
+        .map_err(refusal)?;
     let volumes = launched
         .volumes
         .iter()

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use quorate_agent::ImageFacts;
 use quorate_client::Client;
 use quorate_compose::{Build, repository_part};
+use quorate_operations::{admin, secrets};
 use quorate_resources::extensions::variable_secret;
-use quorate_responses::{admin, secrets};
-use serde_json::json;
 
 use super::LaunchArgs;
 use crate::commands::image::{self, build, push};
 use crate::commands::owner::Intended;
+use crate::commands::{owner, secret};
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// If an image exposes several ports, the first match in this list is assumed to serve HTTP.
 const USUAL_PORTS: [u16; 5] = [80, 8080, 8000, 3000, 5000];
@@ -79,11 +79,7 @@ impl LaunchArgs {
             names.reverse();
         }
         for name in &names {
-            let call = json!({"service": "ecr", "operation": "PutImage", "input": {"repositoryName": name}});
-            let verdict = client
-                .call_quorate("DescribeAccess", call)
-                .await
-                .and_then(Typed::typed::<admin::AccessVerdict>);
+            let verdict = client.request(&owner::may_push(name)).await;
             if !verdict.is_ok_and(|it| !it.allowed) {
                 return name.clone();
             }
@@ -187,30 +183,26 @@ impl LaunchArgs {
         let prefix =
             quorate_services::launch_secrets_prefix(crate::render::short(&self.cluster), service);
         let id = variable_secret(&prefix, name);
-        let call = async |operation, input| {
-            client
-                .call_service("secretsmanager", operation, input)
+        let stored = match client
+            .request(&secrets::GetSecretValue {
+                secret_id: id.clone(),
+            })
+            .await
+        {
+            Ok(found) if found.secret_string == value => Ok(secret::Version::of(found)),
+            Ok(_) => secret::put(client, &id, value)
                 .await
-        };
-        let stored = match call("GetSecretValue", json!({"SecretId": id})).await {
-            Ok(found) if found["SecretString"] == value => Ok(found),
-            Ok(_) => {
-                call(
-                    "PutSecretValue",
-                    json!({"SecretId": id, "SecretString": value}),
-                )
+                .map(|stored| stored.value),
+            Err(_) => secret::create(client, &id, value, Vec::new())
                 .await
-            }
-            Err(_) => call("CreateSecret", json!({"Name": id, "SecretString": value})).await,
+                .map(|stored| stored.value),
         };
-        let stored: secrets::GetSecretValueResponse = stored
-            .map_err(|error| {
+        let stored = stored.map_err(|error| {
                 Failure::from(error).next(format!(
                     "the value of {name} is stored as a secret, which needs a key of the cluster or an administrator's key. If the value is public, use --env {name}=VALUE"
                 ))
-            })?
-            .typed()?;
-        Ok(format!("{}:::{}", stored.arn, stored.version_id))
+            })?;
+        Ok(stored.reference())
     }
 
     /// Resolves `--secret`. Each reference includes the secret's version, so that a new value changes the definition.
@@ -219,18 +211,15 @@ impl LaunchArgs {
         for given in &self.secret {
             let (name, id) = given.split_once('=').unwrap_or((given, given));
             let found = client
-                .call_service("secretsmanager", "GetSecretValue", json!({"SecretId": id}))
+                .request(&secrets::GetSecretValue {
+                    secret_id: id.to_owned(),
+                })
                 .await;
-            let found: secrets::GetSecretValueResponse = found
-                .map_err(|error| {
-                    invalid(format!("--secret {name}: {error}"))
-                        .next("give the name of a secret, not its value: see `quorate secret ls`")
-                })?
-                .typed()?;
-            all.push((
-                name.to_owned(),
-                format!("{}:::{}", found.arn, found.version_id),
-            ));
+            let found: secrets::GetSecretValueResponse = found.map_err(|error| {
+                invalid(format!("--secret {name}: {error}"))
+                    .next("give the name of a secret, not its value: see `quorate secret ls`")
+            })?;
+            all.push((name.to_owned(), secret::Version::of(found).reference()));
         }
         Ok(all)
     }

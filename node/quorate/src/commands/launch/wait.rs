@@ -1,7 +1,7 @@
 //! Waits until the new tasks of a launched service answer at its URL.
 
 use quorate_client::Client;
-use quorate_responses::ecs;
+use quorate_operations::ecs;
 use tokio::time::{Duration, Instant, sleep};
 
 use super::say;

@@ -3,18 +3,17 @@
 pub(crate) mod verify;
 mod view;
 
-use serde::de::DeserializeOwned;
 use std::path::PathBuf;
 
 use clap::Subcommand;
 use quorate_client::{Client, ClientError};
-use quorate_responses::{WithJson, elbv2};
+use quorate_operations::{WithJson, admin, elbv2};
 use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{show, show_text};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LbCommand {
@@ -73,47 +72,18 @@ pub(crate) async fn run(command: LbCommand, client_args: &ClientArgs) -> Result<
                 .map(read)
                 .transpose()?
                 .or(acme_directory.as_ref().map(|_| String::new()));
-            let operation = if domain.is_some() || acme_directory.is_some() {
-                "ConfigureLoadBalancing"
+            let answer = if domain.is_some() || acme_directory.is_some() {
+                client
+                    .request_json(&admin::ConfigureLoadBalancing {
+                        domain,
+                        acme_directory,
+                        acme_roots: roots,
+                    })
+                    .await?
             } else {
-                "DescribeLoadBalancing"
+                client.request_json(&admin::DescribeLoadBalancing).await?
             };
-            let answer = client
-                .call_quorate(
-                    operation,
-                    json!({"domain": domain, "acmeDirectory": acme_directory, "acmeRoots": roots}),
-                )
-                .await?;
             show(client_args.output, &answer, view::settings)
-        }
-    }
-}
-
-pub(crate) async fn elb(
-    client: &Client,
-    operation: &str,
-    body: Value,
-) -> Result<Value, ClientError> {
-    client
-        .call_service("elasticloadbalancing", operation, body)
-        .await
-}
-
-/// The items of every page.
-async fn all<R: DeserializeOwned + Default, T>(
-    client: &Client,
-    operation: &str,
-    mut body: Value,
-    items_of: fn(R) -> Vec<T>,
-) -> Result<Vec<T>, ClientError> {
-    let mut found = Vec::new();
-    loop {
-        let page = elb(client, operation, body.clone()).await?;
-        let next = page.get("NextMarker").filter(|it| !it.is_null()).cloned();
-        found.extend(items_of(page.typed()?));
-        match next {
-            Some(marker) => body["Marker"] = marker,
-            None => return Ok(found),
         }
     }
 }
@@ -121,54 +91,33 @@ async fn all<R: DeserializeOwned + Default, T>(
 pub(crate) async fn balancers(
     client: &Client,
 ) -> Result<Vec<WithJson<elbv2::LoadBalancer>>, ClientError> {
-    all(
-        client,
-        "DescribeLoadBalancers",
-        json!({}),
-        |page: elbv2::DescribeLoadBalancersOutput| page.load_balancers,
-    )
-    .await
+    client
+        .all_pages(elbv2::DescribeLoadBalancers::default())
+        .await
 }
 
 pub(crate) async fn listeners(
     client: &Client,
     balancer: &elbv2::LoadBalancer,
 ) -> Result<Vec<WithJson<elbv2::Listener>>, ClientError> {
-    let body = json!({"LoadBalancerArn": balancer.load_balancer_arn});
-    all(
-        client,
-        "DescribeListeners",
-        body,
-        |page: elbv2::DescribeListenersOutput| page.listeners,
-    )
-    .await
+    client
+        .all_pages(elbv2::DescribeListeners {
+            load_balancer_arn: balancer.load_balancer_arn.clone(),
+            ..Default::default()
+        })
+        .await
 }
 
 pub(crate) async fn rules(
     client: &Client,
     listener: &elbv2::Listener,
 ) -> Result<Vec<WithJson<elbv2::Rule>>, ClientError> {
-    let body = json!({"ListenerArn": listener.listener_arn});
-    all(
-        client,
-        "DescribeRules",
-        body,
-        |page: elbv2::DescribeRulesOutput| page.rules,
-    )
-    .await
-}
-
-pub(crate) async fn target_groups(
-    client: &Client,
-    filter: Value,
-) -> Result<Vec<WithJson<elbv2::TargetGroup>>, ClientError> {
-    all(
-        client,
-        "DescribeTargetGroups",
-        filter,
-        |page: elbv2::DescribeTargetGroupsOutput| page.target_groups,
-    )
-    .await
+    client
+        .all_pages(elbv2::DescribeRules {
+            listener_arn: listener.listener_arn.clone(),
+            ..Default::default()
+        })
+        .await
 }
 
 /// A resource with its children, such as a listener with its rules.
@@ -221,19 +170,18 @@ async fn describe(client: &Client, name: &str) -> Result<Described, Failure> {
         with_rules.push((listener, rules));
     }
     with_rules.sort_by_key(|(listener, _)| listener.port);
-    for group in target_groups(
-        client,
-        json!({"LoadBalancerArn": balancer.load_balancer_arn}),
-    )
-    .await?
-    {
-        let health: elbv2::DescribeTargetHealthOutput = elb(
-            client,
-            "DescribeTargetHealth",
-            json!({"TargetGroupArn": group.target_group_arn}),
-        )
+    for group in client
+        .all_pages(elbv2::DescribeTargetGroups {
+            load_balancer_arn: balancer.load_balancer_arn.clone(),
+            ..Default::default()
+        })
         .await?
-        .typed()?;
+    {
+        let health = client
+            .request(&elbv2::DescribeTargetHealth {
+                target_group_arn: group.target_group_arn.clone(),
+            })
+            .await?;
         groups.push((group, health.target_health_descriptions));
     }
     Ok(Described {

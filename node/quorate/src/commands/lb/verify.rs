@@ -4,14 +4,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use quorate_client::{Client, ClientError};
-use quorate_responses::{admin, ecs, project};
-use serde_json::json;
+use quorate_operations::{admin, ecs, project};
 use tokio::net::lookup_host;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The time within which proxies report that a port is in use. An earlier fetch could get its response from the other program on that port.
 const REPORT_DELAY: Duration = Duration::from_secs(3);
@@ -95,12 +94,12 @@ impl Site<'_> {
 
     /// Reads the state of the route.
     pub(crate) async fn route(&self) -> Result<admin::ServiceRoute, Failure> {
-        let body = json!({"cluster": self.service.cluster_arn, "service": self.service.service_name, "url": self.url});
-        Ok(self
-            .client
-            .call_quorate("DescribeServiceRoute", body)
-            .await?
-            .typed()?)
+        let body = admin::DescribeServiceRoute {
+            cluster: Some(self.service.cluster_arn.clone()),
+            service: self.service.service_name.clone(),
+            url: self.url.to_owned(),
+        };
+        Ok(self.client.request(&body).await?)
     }
 
     /// Returns a progress message while no target is healthy. `failed_before` stores the number of failed tasks at the first call.
@@ -112,13 +111,11 @@ impl Site<'_> {
         if route.has_healthy_target {
             return Ok(None);
         }
-        let body =
-            json!({"cluster": self.service.cluster_arn, "services": [self.service.service_arn]});
+        let body = ecs::DescribeServices::one(&self.service.cluster_arn, &self.service.service_arn);
         let service = self
             .client
-            .call("DescribeServices", body)
+            .request(&body)
             .await?
-            .typed::<ecs::DescribeServicesResponse>()?
             .services
             .pop()
             .unwrap_or_default();
@@ -138,7 +135,16 @@ impl Site<'_> {
             let mut outcome = "";
             if self.has_new_group {
                 outcome = ", so the service was rolled back to its earlier load balancers";
-                self.client.call("UpdateService", json!({"cluster": service.cluster_arn, "service": service.service_arn, "loadBalancers": before})).await?;
+                self.client
+                    .request(&ecs::UpdateService {
+                        cluster: service.cluster_arn.clone(),
+                        service: service.service_arn.clone(),
+                        load_balancers: Some(
+                            before.iter().map(|target| target.value.clone()).collect(),
+                        ),
+                        ..Default::default()
+                    })
+                    .await?;
             }
             let why = events
                 .find(|message| message.contains("unhealthy"))

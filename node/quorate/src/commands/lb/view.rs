@@ -1,7 +1,7 @@
 //! Load balancers as tables.
 
+use quorate_operations::{WithJson, admin, elbv2};
 use quorate_presentation::balancer::{action, conditions};
-use quorate_responses::{WithJson, admin, elbv2};
 
 use super::Described;
 use crate::escape;

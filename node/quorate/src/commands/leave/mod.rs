@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_agent::{AgentError, LocalInstance};
-use quorate_responses::admin::{Node, NodeList};
+use quorate_operations::admin::{Node, NodeList};
 use tokio::time::{Instant, sleep};
 
 use self::erase::Erased;

@@ -1,16 +1,17 @@
 //! `quorate schedule create`.
 
 use clap::{ArgGroup, Args};
-use jiff::SignedDuration;
+use quorate_resources::span::Span;
+
 use quorate_client::{Client, client_token};
-use quorate_responses::admin::{TaskSchedule, TaskScheduleRequest, cron_expression};
-use serde_json::json;
+use quorate_operations::admin::{TaskSchedule, TaskScheduleRequest, cron_expression};
+use quorate_operations::{admin, ecs};
 
 use super::Source;
 use crate::commands::logs::warn;
 use crate::commands::task::Overrides;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("when").required(true)))]
@@ -25,7 +26,7 @@ pub(crate) struct CreateArgs {
     cron: Option<String>,
     /// Run now, and then at this interval of whole minutes, such as 15m or 6h
     #[arg(long, group = "when", value_name = "SPAN")]
-    every: Option<SignedDuration>,
+    every: Option<Span>,
     /// Run once at this time, such as 2030-01-31T18:00:00
     #[arg(long, group = "when", value_name = "TIME")]
     once: Option<String>,
@@ -49,7 +50,7 @@ pub(crate) struct CreateArgs {
     retries: u32,
     /// How long a run waits for free capacity, from 1m to 24h
     #[arg(long, value_name = "SPAN", default_value = "24h")]
-    deadline: SignedDuration,
+    deadline: Span,
     /// For an awsvpc definition: use the subnets and security groups that this service has now [default: the service that runs the family]
     #[arg(long, value_name = "SERVICE", conflicts_with_all = ["subnet", "security_group"])]
     network_of: Option<String>,
@@ -66,12 +67,14 @@ pub(crate) struct CreateArgs {
     overrides: Overrides,
 }
 
+const MINUTE_MS: u64 = 60_000;
+
 impl CreateArgs {
     fn expression(&self) -> Result<String, Failure> {
         Ok(match (&self.cron, self.every, &self.once) {
             (Some(fields), ..) => cron_expression(fields),
-            (_, Some(span), _) if span == SignedDuration::from_mins(span.as_mins()) => {
-                format!("rate({} minutes)", span.as_mins())
+            (_, Some(span), _) if span.as_millis().is_multiple_of(MINUTE_MS) => {
+                format!("rate({} minutes)", span.as_millis() / MINUTE_MS)
             }
             (_, _, Some(time)) => format!("at({time})"),
             _ => return Err(Failure::new(Exit::Failed, "--every takes whole minutes")),
@@ -101,18 +104,19 @@ pub(super) async fn run(args: &CreateArgs, client: &Client) -> Result<Source, Fa
         missed: args.missed.clone(),
         time_limit: args.time_limit.clone(),
         retries: args.retries,
-        deadline_s: Some(args.deadline.as_secs().max(0).unsigned_abs()),
+        deadline_s: Some(args.deadline.duration().as_secs()),
         network_of: args.network_of.clone(),
         subnets: args.subnet.clone(),
         security_groups: args.security_group.clone(),
         role: args.role.clone(),
-        overrides: overrides.map(|it| json!({"containerOverrides": [it]})),
+        overrides: overrides.map(|it| {
+            quorate_resources::without_nulls(&ecs::TaskOverride {
+                container_overrides: vec![it],
+            })
+        }),
         client_token: Some(client_token()),
     };
-    let created: TaskSchedule = client
-        .call_quorate("CreateTaskSchedule", json!(request))
-        .await?
-        .typed()?;
+    let created: TaskSchedule = client.request(&admin::CreateTaskSchedule(request)).await?;
     if let Some(role) = created.created_role {
         warn(&format!(
             "created the role {role}, which may start any task; --role names another"

@@ -5,14 +5,13 @@ mod view;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
+use quorate_operations::{admin, events, scheduler};
 use quorate_resources::without_nulls;
-use quorate_responses::admin;
-use serde_json::{Value, json};
 
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{show, show_text};
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The subcommands for schedules.
 #[derive(Debug, Subcommand)]
@@ -59,12 +58,12 @@ impl Source {
         }
     }
 
-    /// The request body that identifies this schedule or rule in Quorate's own operations.
-    fn request(&self) -> Value {
-        json!({"source": match self {
+    /// How Quorate's own operations name this schedule or rule.
+    fn id(&self) -> String {
+        match self {
             Self::Schedule { group, name } => format!("schedule/{group}/{name}"),
             Self::Rule(name) => format!("rule/{name}"),
-        }})
+        }
     }
 }
 
@@ -72,28 +71,31 @@ pub(crate) async fn run(command: ScheduleCommand, client_args: &ClientArgs) -> R
     let client = client_args.access.client()?;
     let source = match command {
         ScheduleCommand::Ls => {
-            return show(
+            let all = admin::ScheduleList {
+                schedules: client
+                    .all_pages(admin::DescribeSchedules::default())
+                    .await?,
+                next_token: None,
+            };
+            return show_text(
                 client_args.output,
-                &all(&client).await?,
-                view::schedules_table,
+                &without_nulls(&all),
+                &view::schedules_table(&all),
             );
         }
         ScheduleCommand::Run(Named { name }) => {
             describe(&client, &name).await?;
             return show(
                 client_args.output,
-                &client.call_quorate("RunSchedule", name.request()).await?,
+                &client
+                    .request_json(&admin::RunSchedule { source: name.id() })
+                    .await?,
                 view::queued,
             );
         }
         ScheduleCommand::Rm(Named { name }) => {
             let last = describe(&client, &name).await?;
-            let schedule = last
-                .clone()
-                .typed::<admin::ScheduleList>()?
-                .schedules
-                .pop()
-                .unwrap_or_default();
+            let schedule = last.schedules.last().cloned().unwrap_or_default();
             remove(&client, &name, &schedule).await?;
             let name = quorate_presentation::schedule::name(&schedule);
             return show_text(client_args.output, &last, &format!("deleted {name}\n"));
@@ -110,9 +112,15 @@ pub(crate) async fn run(command: ScheduleCommand, client_args: &ClientArgs) -> R
     )
 }
 
-async fn describe(client: &Client, source: &Source) -> Result<Value, Failure> {
+async fn describe(
+    client: &Client,
+    source: &Source,
+) -> Result<quorate_operations::WithJson<admin::ScheduleList>, Failure> {
     client
-        .call_quorate("DescribeSchedules", source.request())
+        .request_json(&admin::DescribeSchedules {
+            source: Some(source.id()),
+            ..Default::default()
+        })
         .await
         .map_err(|error| match error.code() {
             Some("ResourceNotFoundException") => {
@@ -122,49 +130,27 @@ async fn describe(client: &Client, source: &Source) -> Result<Value, Failure> {
         })
 }
 
-async fn all(client: &Client) -> Result<Value, Failure> {
-    let (mut all, mut request) = (Vec::new(), json!({}));
-    loop {
-        let page: admin::ScheduleList = client
-            .call_quorate("DescribeSchedules", request)
-            .await?
-            .typed()?;
-        all.extend(page.schedules.iter().map(without_nulls));
-        match page.next_token {
-            Some(token) => request = json!({"nextToken": token}),
-            None => return Ok(json!({"schedules": all})),
-        }
-    }
-}
-
 async fn switch(client: &Client, source: Source, is_enabled: bool) -> Result<Source, Failure> {
     describe(client, &source).await?;
     match &source {
+        Source::Rule(name) if is_enabled => {
+            client
+                .request(&events::EnableRule { name: name.clone() })
+                .await?
+        }
         Source::Rule(name) => {
             client
-                .call_service(
-                    "events",
-                    if is_enabled {
-                        "EnableRule"
-                    } else {
-                        "DisableRule"
-                    },
-                    json!({"Name": name}),
-                )
+                .request(&events::DisableRule { name: name.clone() })
                 .await?
         }
         Source::Schedule { group, name } => {
-            let mut schedule = client
-                .call_service(
-                    "scheduler",
-                    "GetSchedule",
-                    json!({"GroupName": group, "Name": name}),
-                )
+            let schedule = client
+                .request(&scheduler::GetSchedule {
+                    group_name: group.clone(),
+                    name: name.clone(),
+                })
                 .await?;
-            schedule["State"] = if is_enabled { "ENABLED" } else { "DISABLED" }.into();
-            client
-                .call_service("scheduler", "UpdateSchedule", schedule)
-                .await?
+            client.request(&schedule.with_state(is_enabled)).await?
         }
     };
     Ok(source)
@@ -174,26 +160,32 @@ async fn remove(
     client: &Client,
     source: &Source,
     schedule: &admin::Schedule,
-) -> Result<Value, Failure> {
+) -> Result<quorate_operations::Empty, Failure> {
     Ok(match source {
         Source::Schedule { group, name } => {
             client
-                .call_service(
-                    "scheduler",
-                    "DeleteSchedule",
-                    json!({"GroupName": group, "Name": name}),
-                )
+                .request(&scheduler::DeleteSchedule {
+                    group_name: group.clone(),
+                    name: name.clone(),
+                })
                 .await?
         }
         Source::Rule(name) => {
             if !schedule.targets.is_empty() {
-                let ids: Vec<_> = schedule.targets.iter().map(|target| &target.id).collect();
+                let ids: Vec<_> = schedule
+                    .targets
+                    .iter()
+                    .filter_map(|target| target.id.clone())
+                    .collect();
                 client
-                    .call_service("events", "RemoveTargets", json!({"Rule": name, "Ids": ids}))
+                    .request(&events::RemoveTargets {
+                        rule: name.clone(),
+                        ids: ids.clone(),
+                    })
                     .await?;
             }
             client
-                .call_service("events", "DeleteRule", json!({"Name": name}))
+                .request(&events::DeleteRule { name: name.clone() })
                 .await?
         }
     })

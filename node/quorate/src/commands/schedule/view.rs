@@ -1,7 +1,7 @@
 //! Responses of DescribeSchedules as text.
 
+use quorate_operations::admin;
 use quorate_presentation::schedule::{describe_target, name, next, when};
-use quorate_responses::admin;
 
 use crate::escape;
 use crate::render::{row, table, time};

@@ -3,10 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde_json::{Map, Value, json};
+use quorate_operations::ecs;
+use quorate_resources::object;
+use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 use crate::input_file;
+use crate::response::Typed;
 
 /// The flags of `create` and `update`. A member without a flag is not sent, so the cluster's default applies.
 #[derive(Args, Debug, Default)]
@@ -25,11 +28,11 @@ pub(super) struct ServiceArgs {
     max: Option<u32>,
     /// Placement strategy: spread:FIELD, binpack:cpu, binpack:memory or random (repeatable, most important first). `none` removes
     /// all strategies
-    #[arg(long = "strategy", value_name = "TYPE[:FIELD]", value_parser = strategy)]
-    strategies: Vec<Value>,
+    #[arg(long = "strategy", value_name = "TYPE[:FIELD]", value_parser = rule)]
+    strategies: Vec<Rule>,
     /// Placement constraint: distinctInstance or memberOf:EXPRESSION (repeatable). `none` removes all constraints
-    #[arg(long = "constraint", value_name = "TYPE[:EXPRESSION]", value_parser = constraint)]
-    constraints: Vec<Value>,
+    #[arg(long = "constraint", value_name = "TYPE[:EXPRESSION]", value_parser = rule)]
+    constraints: Vec<Rule>,
     /// Fail a deployment whose tasks do not start. Use --circuit-breaker=false to turn this off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     circuit_breaker: Option<bool>,
@@ -58,63 +61,74 @@ impl ServiceArgs {
         Ok(self.over(given))
     }
 
-    /// Applies the flags over the content of a file.
+    /// Applies the flags over the content of a file. CreateService has the same names for these members as UpdateService.
     fn over(&self, mut members: Map<String, Value>) -> Map<String, Value> {
-        let plain = [
-            (
-                "taskDefinition",
-                self.task_definition.as_ref().map(|text| json!(text)),
-            ),
-            ("desiredCount", self.desired_count.map(|count| json!(count))),
-            (
-                "enableExecuteCommand",
-                self.enable_execute_command.map(Value::from),
-            ),
-            ("placementStrategy", rules(&self.strategies)),
-            ("placementConstraints", rules(&self.constraints)),
-            ("cluster", self.cluster.as_ref().map(|text| json!(text))),
-        ];
-        put(&mut members, plain);
-        members.entry("cluster").or_insert_with(|| json!("default"));
-
-        let mut deployment = taken(&mut members, "deploymentConfiguration");
-        let percents = [
-            (
-                "minimumHealthyPercent",
-                self.min.map(|percent| json!(percent)),
-            ),
-            ("maximumPercent", self.max.map(|percent| json!(percent))),
-            ("deploymentCircuitBreaker", self.breaker(&mut deployment)),
-        ];
-        put(&mut deployment, percents);
-        if !deployment.is_empty() {
-            members.insert("deploymentConfiguration".into(), Value::Object(deployment));
-        }
+        let mut deployment = taken(&mut members, DEPLOYMENT);
+        let of_file: ecs::DeploymentConfiguration = Value::Object(deployment.clone())
+            .typed()
+            .unwrap_or_default();
+        let mut breaker = taken(&mut deployment, BREAKER);
+        breaker.extend(
+            self.breaker(of_file.deployment_circuit_breaker.unwrap_or_default())
+                .iter()
+                .flat_map(object),
+        );
+        deployment.extend(object(&ecs::DeploymentConfiguration {
+            minimum_healthy_percent: self.min.map(i64::from),
+            maximum_percent: self.max.map(i64::from),
+            ..Default::default()
+        }));
+        put_unless_empty(&mut deployment, BREAKER, breaker);
+        put_unless_empty(&mut members, DEPLOYMENT, deployment);
+        members.entry("cluster").or_insert_with(|| "default".into());
+        let flags = ecs::UpdateService {
+            cluster: self.cluster.clone().unwrap_or_default(),
+            task_definition: self.task_definition.clone().unwrap_or_default(),
+            desired_count: self.desired_count.map(u64::from),
+            enable_execute_command: self.enable_execute_command,
+            placement_strategy: rules(&self.strategies, |r#type, field| ecs::PlacementStrategy {
+                r#type,
+                field,
+            }),
+            placement_constraints: rules(&self.constraints, |r#type, expression| {
+                ecs::PlacementConstraint { r#type, expression }
+            }),
+            ..ecs::UpdateService::default()
+        };
+        members.extend(given_members(&flags));
         members
     }
 
     /// The circuit breaker, if a flag sets it. ECS requires both of its members.
-    fn breaker(&self, deployment: &mut Map<String, Value>) -> Option<Value> {
+    fn breaker(
+        &self,
+        of_file: ecs::DeploymentCircuitBreaker,
+    ) -> Option<ecs::DeploymentCircuitBreaker> {
         if self.circuit_breaker.is_none() && self.rollback.is_none() {
             return None;
         }
-        let mut breaker = taken(deployment, "deploymentCircuitBreaker");
-        let is_on = |member: &str| breaker.get(member) == Some(&json!(true));
-        let rolls_back = self.rollback.unwrap_or_else(|| is_on("rollback"));
-        let is_enabled = self
-            .circuit_breaker
-            .unwrap_or(rolls_back || is_on("enable"));
-        breaker.insert("enable".into(), json!(is_enabled));
-        breaker.insert("rollback".into(), json!(rolls_back && is_enabled));
-        Some(Value::Object(breaker))
+        let rolls_back = self.rollback.unwrap_or(of_file.rollback);
+        let enable = self.circuit_breaker.unwrap_or(rolls_back || of_file.enable);
+        Some(ecs::DeploymentCircuitBreaker {
+            enable,
+            rollback: rolls_back && enable,
+        })
     }
 }
 
-fn put<const N: usize>(members: &mut Map<String, Value>, given: [(&str, Option<Value>); N]) {
-    for (member, value) in given {
-        if let Some(value) = value {
-            members.insert(member.into(), value);
-        }
+const DEPLOYMENT: &str = "deploymentConfiguration";
+const BREAKER: &str = "deploymentCircuitBreaker";
+
+/// The members that a request sets, without the required members that it leaves empty.
+pub(super) fn given_members(request: &impl serde::Serialize) -> Map<String, Value> {
+    let mut members = object(request);
+    members.retain(|_, value| value != "");
+    members
+}
+
+fn put_unless_empty(members: &mut Map<String, Value>, member: &str, object: Map<String, Value>) {
+    if !object.is_empty() {
+        members.insert(member.to_owned(), Value::Object(object));
     }
 }
 
@@ -126,33 +140,38 @@ fn taken(members: &mut Map<String, Value>, member: &str) -> Map<String, Value> {
     }
 }
 
-/// The placement rules as a JSON list, or `None` if no flag was given. The value `none` adds no rule, so alone it gives an empty list.
-fn rules(named: &[Value]) -> Option<Value> {
-    let rules: Vec<&Value> = named.iter().filter(|rule| !rule.is_null()).collect();
-    (!named.is_empty()).then(|| json!(rules))
+/// A placement strategy or constraint, as `TYPE[:ARGUMENT]`. The cluster validates the type.
+#[derive(Clone, Debug)]
+struct Rule {
+    kind: String,
+    argument: String,
 }
 
-/// One strategy; `none` is null. The cluster validates the types.
-fn strategy(text: &str) -> Result<Value, String> {
-    rule(text, "field")
+/// The placement rules, or `None` if no flag was given. The value `none` adds no rule, so alone it gives an empty list.
+fn rules<T>(named: &[Rule], build: fn(String, String) -> T) -> Option<Vec<T>> {
+    let rules = named.iter().filter(|rule| rule.kind != "none");
+    (!named.is_empty()).then(|| {
+        rules
+            .map(|rule| build(rule.kind.clone(), rule.argument.clone()))
+            .collect()
+    })
 }
 
-fn constraint(text: &str) -> Result<Value, String> {
-    rule(text, "expression")
-}
-
-fn rule(text: &str, member: &str) -> Result<Value, String> {
-    match text.split_once(':') {
-        _ if text == "none" => Ok(Value::Null),
-        None if text.is_empty() => Err("the value is empty".to_owned()),
-        None => Ok(json!({"type": text})),
-        Some((kind, rest)) => Ok(json!({"type": kind, member: rest})),
+fn rule(text: &str) -> Result<Rule, String> {
+    if text.is_empty() {
+        return Err("the value is empty".to_owned());
     }
+    let (kind, argument) = text.split_once(':').unwrap_or((text, ""));
+    Ok(Rule {
+        kind: kind.to_owned(),
+        argument: argument.to_owned(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
+    use serde_json::json;
 
     use super::*;
 
@@ -206,13 +225,15 @@ mod tests {
 
     #[test]
     fn rules_are_a_type_and_what_follows() {
-        assert_eq!(strategy("random"), Ok(json!({"type": "random"})));
+        let pairs =
+            |text: &str| rules(&[rule(text).unwrap()], |kind, argument| [kind, argument]).unwrap();
+        assert_eq!(pairs("random"), [["random", ""]]);
         assert_eq!(
-            constraint("memberOf:attribute:rack == r1"),
-            Ok(json!({"type": "memberOf", "expression": "attribute:rack == r1"}))
+            pairs("memberOf:attribute:rack == r1"),
+            [["memberOf", "attribute:rack == r1"]]
         );
-        assert!(strategy("").is_err());
-        assert_eq!(rules(&[]), None);
-        assert_eq!(rules(&[strategy("none").unwrap()]), Some(json!([])));
+        assert!(rule("").is_err());
+        assert_eq!(rules(&[], |_, _| ()), None);
+        assert!(pairs("none").is_empty());
     }
 }

@@ -2,17 +2,17 @@
 
 use clap::Args;
 use quorate_client::Client;
+use quorate_operations::{WithJson, elbv2};
+use quorate_operations::{autoscaling, ecs};
 use quorate_presentation::scaling::tracked;
-use quorate_responses::{autoscaling, ecs};
 use serde::Deserialize;
-use serde_json::{Value, json};
 
-use crate::commands::lb::target_groups;
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, table, time};
-use crate::response::Typed;
+use crate::response::Requests;
 
-const TRACKING: &str = "TargetTrackingScalingPolicyConfiguration";
+const NAMESPACE: &str = "ecs";
+const DIMENSION: &str = "ecs:service:DesiredCount";
 const ACTIVITIES_SHOWN: u32 = 10;
 
 #[derive(Args, Debug)]
@@ -45,14 +45,10 @@ pub(crate) struct AutoscaleArgs {
     off: bool,
 }
 
-pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, Failure> {
-    let found: ecs::DescribeServicesResponse = client
-        .call(
-            "DescribeServices",
-            json!({"cluster": args.cluster, "services": [args.service]}),
-        )
-        .await?
-        .typed()?;
+pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Scaling, Failure> {
+    let found = client
+        .request(&ecs::DescribeServices::one(&args.cluster, &args.service))
+        .await?;
     let service = found
         .services
         .first()
@@ -62,39 +58,75 @@ pub(super) async fn run(args: &AutoscaleArgs, client: &Client) -> Result<Value, 
         short(&service.cluster_arn),
         service.service_name
     );
-    let call = async |operation: &str, mut body: Value| {
-        (body["ServiceNamespace"], body["ScalableDimension"]) =
-            ("ecs".into(), "ecs:service:DesiredCount".into());
-        client
-            .call_service("application-autoscaling", operation, body)
-            .await
-    };
+
     let policies = policies(args, service, client).await?;
     if args.off {
-        call("DeregisterScalableTarget", json!({"ResourceId": id})).await?;
+        client
+            .request(&autoscaling::DeregisterScalableTarget {
+                service_namespace: NAMESPACE.to_owned(),
+                scalable_dimension: DIMENSION.to_owned(),
+                resource_id: id.clone(),
+            })
+            .await?;
     } else if args.min.or(args.max).is_some() || !policies.is_empty() {
-        call(
-            "RegisterScalableTarget",
-            json!({"ResourceId": id, "MinCapacity": args.min, "MaxCapacity": args.max}),
-        )
-        .await?;
+        client
+            .request(&autoscaling::RegisterScalableTarget {
+                service_namespace: NAMESPACE.to_owned(),
+                scalable_dimension: DIMENSION.to_owned(),
+                resource_id: id.clone(),
+                min_capacity: args.min.map(u64::from),
+                max_capacity: args.max.map(u64::from),
+            })
+            .await?;
     }
     for (name, configuration) in policies {
-        call("PutScalingPolicy", json!({"ResourceId": id, "PolicyName": name, "PolicyType": "TargetTrackingScaling", TRACKING: configuration})).await?;
+        client
+            .request(&autoscaling::PutScalingPolicy {
+                service_namespace: NAMESPACE.to_owned(),
+                scalable_dimension: DIMENSION.to_owned(),
+                resource_id: id.clone(),
+                policy_name: name.to_owned(),
+                policy_type: "TargetTrackingScaling".into(),
+                target_tracking_scaling_policy_configuration: Some(configuration.clone()),
+            })
+            .await?;
     }
-    let mut shown = json!({"desiredCount": service.desired_count});
-    for (member, body) in [
-        ("ScalableTargets", json!({"ResourceIds": [id]})),
-        ("ScalingPolicies", json!({"ResourceId": id})),
-        ("ScheduledActions", json!({"ResourceId": id})),
-        (
-            "ScalingActivities",
-            json!({"ResourceId": id, "MaxResults": ACTIVITIES_SHOWN, "IncludeNotScaledActivities": true}),
-        ),
-    ] {
-        shown[member] = call(&format!("Describe{member}"), body).await?[member].take();
-    }
-    Ok(shown)
+    describe(client, &id, service.desired_count).await
+}
+
+async fn describe(client: &Client, id: &str, desired_count: i64) -> Result<Scaling, Failure> {
+    let targets = autoscaling::DescribeScalableTargets {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_ids: vec![id.to_owned()],
+    };
+    let policies = autoscaling::DescribeScalingPolicies {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: id.to_owned(),
+        ..Default::default()
+    };
+    let actions = autoscaling::DescribeScheduledActions {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: id.to_owned(),
+        ..Default::default()
+    };
+    let activities = autoscaling::DescribeScalingActivities {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: id.to_owned(),
+        max_results: Some(ACTIVITIES_SHOWN.into()),
+        include_not_scaled_activities: true,
+        ..Default::default()
+    };
+    Ok(Scaling {
+        desired_count,
+        scalable_targets: client.request(&targets).await?.scalable_targets,
+        scaling_policies: client.request(&policies).await?.scaling_policies,
+        scheduled_actions: client.request(&actions).await?.scheduled_actions,
+        scaling_activities: client.request(&activities).await?.scaling_activities,
+    })
 }
 
 /// Returns the name and configuration of each policy that the flags request.
@@ -102,7 +134,13 @@ async fn policies(
     args: &AutoscaleArgs,
     service: &ecs::Service,
     client: &Client,
-) -> Result<Vec<(&'static str, Value)>, Failure> {
+) -> Result<
+    Vec<(
+        &'static str,
+        autoscaling::TargetTrackingScalingPolicyConfiguration,
+    )>,
+    Failure,
+> {
     let mut policies = Vec::new();
     for (name, target, kind) in [
         ("cpu", args.cpu, "ECSServiceAverageCPUUtilization"),
@@ -110,11 +148,23 @@ async fn policies(
         ("requests", args.requests, "ALBRequestCountPerTarget"),
     ] {
         let Some(target) = target else { continue };
-        let mut metric = json!({"PredefinedMetricType": kind});
+        let mut metric = autoscaling::PredefinedMetricSpecification {
+            predefined_metric_type: kind.to_owned(),
+            ..Default::default()
+        };
         if name == "requests" {
-            metric["ResourceLabel"] = resource_label(service, client).await?.into();
+            metric.resource_label = resource_label(service, client).await?;
         }
-        policies.push((name, json!({"TargetValue": target, "PredefinedMetricSpecification": metric, "ScaleInCooldown": args.scale_in_cooldown, "ScaleOutCooldown": 30})));
+        policies.push((
+            name,
+            autoscaling::TargetTrackingScalingPolicyConfiguration {
+                target_value: target.into(),
+                predefined_metric_specification: metric.clone(),
+                scale_in_cooldown: args.scale_in_cooldown.map(i64::from),
+                scale_out_cooldown: Some(30),
+                ..Default::default()
+            },
+        ));
     }
     if policies.is_empty() && args.scale_in_cooldown.is_some() {
         return Err(Failure::new(
@@ -139,7 +189,12 @@ async fn resource_label(service: &ecs::Service, client: &Client) -> Result<Strin
         .map(|one| &one.target_group_arn)
         .filter(|arn| !arn.is_empty())
         .ok_or_else(missing)?;
-    let found = target_groups(client, json!({"TargetGroupArns": [group]})).await?;
+    let found = client
+        .all_pages(elbv2::DescribeTargetGroups {
+            target_group_arns: vec![group.clone()],
+            ..Default::default()
+        })
+        .await?;
     let mut balancers = found.iter().flat_map(|one| &one.load_balancer_arns);
     let (_, balancer) = balancers
         .find_map(|arn| arn.split_once(":loadbalancer/"))
@@ -151,15 +206,15 @@ async fn resource_label(service: &ecs::Service, client: &Client) -> Result<Strin
 }
 
 /// What [`run`] returns.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, serde::Serialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct Scaling {
     #[serde(rename = "desiredCount")]
     desired_count: i64,
-    scalable_targets: Vec<autoscaling::ScalableTarget>,
-    scaling_policies: Vec<autoscaling::ScalingPolicy>,
-    scheduled_actions: Vec<autoscaling::ScheduledAction>,
-    scaling_activities: Vec<autoscaling::ScalingActivity>,
+    scalable_targets: Vec<WithJson<autoscaling::ScalableTarget>>,
+    scaling_policies: Vec<WithJson<autoscaling::ScalingPolicy>>,
+    scheduled_actions: Vec<WithJson<autoscaling::ScheduledAction>>,
+    scaling_activities: Vec<WithJson<autoscaling::ScalingActivity>>,
 }
 
 pub(super) fn report(shown: &Scaling) -> String {

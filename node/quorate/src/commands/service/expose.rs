@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::{admin, ecs};
+use quorate_operations::{admin, ecs};
 use serde::Serialize;
-use serde_json::json;
 
 use crate::commands::lb::verify::{Fetched, Site, refusal};
 use crate::escape;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct ExposeArgs {
@@ -63,10 +62,9 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
         health_path: args.health_path.clone(),
     };
     let route: admin::Exposed = client
-        .call_quorate("ExposeService", json!(request))
+        .request(&admin::ExposeService(request))
         .await
-        .map_err(refusal)?
-        .typed()?;
+        .map_err(refusal)?;
     let site = Site {
         client,
         service: &service,
@@ -83,12 +81,8 @@ pub(super) async fn run(args: &ExposeArgs, client: &Client) -> Result<Exposed, F
 
 async fn active_service(args: &ExposeArgs, client: &Client) -> Result<ecs::Service, Failure> {
     let service = client
-        .call(
-            "DescribeServices",
-            json!({"cluster": args.cluster, "services": [args.service]}),
-        )
+        .request(&ecs::DescribeServices::one(&args.cluster, &args.service))
         .await?
-        .typed::<ecs::DescribeServicesResponse>()?
         .services
         .pop()
         .unwrap_or_default();

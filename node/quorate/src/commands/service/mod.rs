@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, ClientError, client_token};
-use quorate_responses::{WithJson, ecs};
+use quorate_operations::{WithJson, ecs};
+use quorate_resources::reason::ErrorReason;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
@@ -21,7 +22,8 @@ use self::view::{in_full, refused, services_table};
 use super::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, show, show_text};
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
+use crate::response::Typed;
 
 /// How long CreateService is retried. This outlasts an election.
 const CREATE_LIMIT: Duration = Duration::from_secs(60);
@@ -130,11 +132,10 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
             let exposed = expose::run(&args, &client).await?;
             show_text(client_args.output, &exposed, &expose::report(&exposed))
         }
-        ServiceCommand::Autoscale(args) => show(
-            client_args.output,
-            &autoscale::run(&args, &client).await?,
-            autoscale::report,
-        ),
+        ServiceCommand::Autoscale(args) => {
+            let scaling = autoscale::run(&args, &client).await?;
+            show_text(client_args.output, &scaling, &autoscale::report(&scaling))
+        }
         ServiceCommand::Replicas(args) => replicas::list(&args, &client, client_args.output).await,
         ServiceCommand::ReplaceReplica(args) => {
             replicas::replace(&args, &client, client_args.output).await
@@ -152,43 +153,48 @@ pub(crate) async fn run(command: ServiceCommand, client_args: &ClientArgs) -> Re
             cluster,
             force,
         } => {
-            let body = json!({"cluster": cluster, "service": service, "force": force});
-            let deleted = client.call("DeleteService", body).await;
+            let body = ecs::DeleteService {
+                cluster: cluster.clone(),
+                service: service.clone(),
+                force,
+            };
+            let deleted = client.request(&body).await;
             let answer = deleted.map_err(|error| explained_in(error, &service, &cluster))?;
-            show_one(client_args.output, answer.typed()?)
+            show_one(client_args.output, answer.service)
         }
     }
 }
 
 /// Creates the service. A client token makes retries idempotent.
-async fn create(args: &CreateArgs, client: &Client) -> Result<Value, Failure> {
+async fn create(args: &CreateArgs, client: &Client) -> Result<WithJson<ecs::Service>, Failure> {
     let mut body = args.wanted.members("CreateService")?;
-    if let Some(name) = &args.name {
-        body.insert("serviceName".into(), json!(name));
-    }
+    let flags = ecs::CreateService {
+        service_name: args.name.clone().unwrap_or_default(),
+        scheduling_strategy: if args.daemon { "DAEMON" } else { "" }.to_owned(),
+        network_configuration: (!args.subnet.is_empty()).then(|| {
+            ecs::NetworkConfiguration::new(args.subnet.clone(), args.security_group.clone())
+        }),
+        client_token: client_token(),
+        ..ecs::CreateService::default()
+    };
+    body.extend(args::given_members(&flags));
     if args.daemon {
-        body.insert("schedulingStrategy".into(), json!("DAEMON"));
         body.remove("desiredCount");
     }
-    if !args.subnet.is_empty() {
-        let network = json!({"subnets": args.subnet, "securityGroups": args.security_group});
-        body.insert(
-            "networkConfiguration".into(),
-            json!({"awsvpcConfiguration": network}),
-        );
-    }
     complete(&body)?;
-    body.insert("clientToken".into(), json!(client_token()));
     let name = named(&body, "serviceName");
-    let body = Value::Object(body);
     let deadline = Instant::now() + CREATE_LIMIT;
-    let created = client.call_until("CreateService", body, deadline).await;
-    created.map_err(|error| explained(error, &name))
+    let created = client
+        .call_until("CreateService", Value::Object(body), deadline)
+        .await;
+    let created: ecs::CreateServiceResponse =
+        created.map_err(|error| explained(error, &name))?.typed()?;
+    Ok(created.service)
 }
 
 /// Refuses a request that lacks a required flag.
 fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
-    let is_daemon = body.get("schedulingStrategy") == Some(&json!("DAEMON"));
+    let is_daemon = named(body, "schedulingStrategy") == "DAEMON";
     let missing = [
         (
             "serviceName",
@@ -215,44 +221,39 @@ fn complete(body: &Map<String, Value>) -> Result<(), Failure> {
 }
 
 /// Updates the service. The call is not retried, because a retry could force a second deployment.
-async fn update(args: &UpdateArgs, client: &Client) -> Result<Value, Failure> {
+async fn update(args: &UpdateArgs, client: &Client) -> Result<WithJson<ecs::Service>, Failure> {
     let mut body = args.wanted.members("UpdateService")?;
-    if let Some(service) = &args.service {
-        body.insert("service".into(), json!(service));
-    }
-    if args.force_new_deployment {
-        body.insert("forceNewDeployment".into(), json!(true));
-    }
+    body.extend(args::given_members(&ecs::UpdateService {
+        service: args.service.clone().unwrap_or_default(),
+        force_new_deployment: args.force_new_deployment,
+        ..Default::default()
+    }));
     if !body.contains_key("service") {
         let failure = Failure::new(Exit::Usage, "a service name is required");
         return Err(failure.next("quorate service update SERVICE ..."));
     }
     let service = named(&body, "service");
     let cluster = named(&body, "cluster");
-    let body = Value::Object(body);
-    let updated = client.call("UpdateService", body).await;
-    updated.map_err(|error| explained_in(error, &service, &cluster))
+    let updated = client.request_document::<ecs::UpdateService>(body).await;
+    Ok(updated
+        .map_err(|error| explained_in(error, &service, &cluster))?
+        .service)
 }
 
 /// Prints the service after a change. With `--wait`, first waits until the service is stable.
 async fn settled(
     client: &Client,
-    answer: Value,
+    mut service: WithJson<ecs::Service>,
     args: &WaitArgs,
     output: Format,
 ) -> Result<(), Failure> {
-    let mut answer: ecs::UpdateServiceResponse = answer.typed()?;
     if args.wait {
-        answer.service =
-            stable::wait(client, &answer.service, Duration::from_secs(args.timeout)).await?;
+        service = stable::wait(client, &service, Duration::from_secs(args.timeout)).await?;
     }
-    show_one(output, answer)
+    show_one(output, service)
 }
 
-fn show_one(
-    output: Format,
-    ecs::UpdateServiceResponse { service }: ecs::UpdateServiceResponse,
-) -> Result<(), Failure> {
+fn show_one(output: Format, service: WithJson<ecs::Service>) -> Result<(), Failure> {
     show_text(
         output,
         &json!({"service": service}),
@@ -269,11 +270,22 @@ fn named(body: &Map<String, Value>, member: &str) -> String {
 }
 
 /// Every ACTIVE service of a cluster, described.
-async fn all(client: &Client, cluster: &str) -> Result<Value, ClientError> {
-    let body = json!({"cluster": cluster});
-    let arns = list_all(client, "ListServices", body.clone(), "serviceArns").await?;
+async fn all(
+    client: &Client,
+    cluster: &str,
+) -> Result<WithJson<ecs::DescribeServicesResponse>, ClientError> {
+    let arns = client
+        .all_pages(ecs::ListServices {
+            cluster: cluster.to_owned(),
+            ..Default::default()
+        })
+        .await?;
     client
-        .describe("DescribeServices", body, "services", &arns)
+        .request_in_batches(&ecs::DescribeServices {
+            cluster: cluster.to_owned(),
+            services: arns.clone(),
+            ..Default::default()
+        })
         .await
 }
 
@@ -284,11 +296,13 @@ async fn describe(
     named: &[String],
     output: Format,
 ) -> Result<(), Failure> {
-    let body = json!({"cluster": cluster});
     let WithJson { mut json, value } = client
-        .describe("DescribeServices", body, "services", named)
-        .await?
-        .with_json::<ecs::DescribeServicesResponse>()?;
+        .request_in_batches(&ecs::DescribeServices {
+            cluster: cluster.to_owned(),
+            services: named.to_vec(),
+            ..Default::default()
+        })
+        .await?;
     let mut texts = Vec::new();
     for (place, service) in value.services.iter().enumerate() {
         let protected = protected(client, service).await?;
@@ -303,15 +317,18 @@ async fn protected(
     client: &Client,
     service: &ecs::Service,
 ) -> Result<Vec<WithJson<ecs::ProtectedTask>>, ClientError> {
-    let filter = json!({"cluster": service.cluster_arn, "serviceName": service.service_name});
+    let filter = ecs::ListTasks {
+        cluster: service.cluster_arn.clone(),
+        service_name: service.service_name.clone(),
+        ..Default::default()
+    };
     let mut protected = Vec::new();
-    for some in list_all(client, "ListTasks", filter, "taskArns")
-        .await?
-        .chunks(PROTECTION_AT_ONCE)
-    {
-        let body = json!({"cluster": service.cluster_arn, "tasks": some});
-        let answer: ecs::GetTaskProtectionResponse =
-            client.call("GetTaskProtection", body).await?.typed()?;
+    for some in client.all_pages(filter).await?.chunks(PROTECTION_AT_ONCE) {
+        let body = ecs::GetTaskProtection {
+            cluster: service.cluster_arn.clone(),
+            tasks: some.to_vec(),
+        };
+        let answer = client.request(&body).await?;
         protected.extend(
             answer
                 .protected_tasks
@@ -334,22 +351,22 @@ fn explained_in(error: ClientError, service: &str, cluster: &str) -> Failure {
 
 /// Converts an API error into a failure, with a hint for the common cases.
 fn explained(error: ClientError, service: &str) -> Failure {
-    let next = match &error {
-        ClientError::Exception { message, .. } if message.contains("scaled above 0") => {
+    let next = match crate::failure::reason_of(&error) {
+        Some(ErrorReason::ServiceHasTasks) => {
             format!(
                 "run `quorate service update {service} --desired-count 0` first, or add --force"
             )
         }
-        ClientError::Exception { message, .. } if message.contains("not idempotent") => {
+        Some(ErrorReason::ServiceExists) => {
             format!("the service already exists: `quorate service update {service}` changes it")
         }
-        ClientError::Exception { message, .. } if message.contains("TaskDefinition not found") => {
+        Some(ErrorReason::DefinitionNotFound) => {
             "`aws ecs list-task-definitions` lists the task definitions".to_owned()
         }
-        ClientError::Exception { message, .. } if message.contains("Configuration must be provided") => {
+        Some(ErrorReason::NetworkMissing) => {
             "give `service create` --subnet ID, or put networkConfiguration in --file; `aws ec2 describe-subnets` lists the subnets".to_owned()
         }
-        ClientError::Exception { code, .. } if code == "ServiceNotActiveException" => {
+        _ if error.code() == Some("ServiceNotActiveException") => {
             format!("the service was deleted: `quorate service create {service}` creates it again")
         }
         _ => return error.into(),

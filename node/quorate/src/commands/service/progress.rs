@@ -1,13 +1,12 @@
 //! Polls one deployment for `launch`, and reports its progress or the first cause of its failure.
 
 use quorate_client::Client;
-use quorate_responses::ecs;
-use serde_json::{Value, json};
+use quorate_operations::ecs;
 
 use super::stable::{DeploymentState, deployment_state, lacks_health, pull_failure};
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
 
 pub(crate) struct Progress {
     service: ecs::Service,
@@ -20,14 +19,22 @@ pub(crate) struct Progress {
 pub(crate) async fn tasks(
     client: &Client,
     cluster: &str,
-    mut filter: Value,
+    filter: ecs::ListTasks,
 ) -> Result<Vec<ecs::Task>, Failure> {
-    filter["cluster"] = cluster.into();
-    let arns = list_all(client, "ListTasks", filter, "taskArns").await?;
-    let found: ecs::DescribeTasksResponse = client
-        .describe("DescribeTasks", json!({"cluster": cluster}), "tasks", &arns)
+    let arns = client
+        .all_pages(ecs::ListTasks {
+            cluster: cluster.to_owned(),
+            ..filter
+        })
+        .await?;
+    let found = client
+        .request_in_batches(&ecs::DescribeTasks {
+            cluster: cluster.to_owned(),
+            tasks: arns.clone(),
+            ..Default::default()
+        })
         .await?
-        .typed()?;
+        .value;
     let mut all = Vec::from_iter(found.tasks.into_iter().map(|it| it.value));
     all.sort_by(|one, other| {
         one.created_at
@@ -83,7 +90,11 @@ impl Progress {
         let mut all = tasks(
             client,
             &self.service.cluster_arn,
-            json!({"serviceName": self.service.service_name, "desiredStatus": status}),
+            ecs::ListTasks {
+                service_name: self.service.service_name.clone(),
+                desired_status: status.to_owned(),
+                ..Default::default()
+            },
         )
         .await?;
         all.retain(|it| it.started_by == self.deployment.id);
@@ -92,12 +103,10 @@ impl Progress {
 
     /// Returns whether the service is stable.
     pub(crate) async fn poll(&mut self, client: &Client) -> Result<bool, Failure> {
-        let body =
-            json!({"cluster": self.service.cluster_arn, "services": [self.service.service_arn]});
+        let body = ecs::DescribeServices::one(&self.service.cluster_arn, &self.service.service_arn);
         self.service = client
-            .call("DescribeServices", body)
+            .request(&body)
             .await?
-            .typed::<ecs::DescribeServicesResponse>()?
             .services
             .pop()
             .unwrap_or_default()
@@ -138,7 +147,8 @@ impl Progress {
                     .service
                     .deployment_configuration
                     .deployment_circuit_breaker
-                    .rollback;
+                    .as_ref()
+                    .is_some_and(|breaker| breaker.rollback);
                 let earlier = self
                     .service
                     .deployments

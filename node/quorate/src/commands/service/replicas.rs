@@ -2,13 +2,13 @@
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::admin;
-use serde_json::json;
+use quorate_operations::admin;
 
 use super::explained_in;
 use crate::commands::volume::jobs::confirm;
 use crate::failure::Failure;
 use crate::render::{Format, row, show, show_text, table, yes_or_no};
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct ServiceName {
@@ -40,10 +40,10 @@ pub(super) async fn list(
 ) -> Result<(), Failure> {
     let ServiceName { service, cluster } = args;
     let answer = client
-        .call_quorate(
-            "DescribeReplicas",
-            json!({"cluster": cluster, "service": service}),
-        )
+        .request_json(&admin::DescribeReplicas {
+            cluster: Some(cluster.clone()),
+            service: service.clone(),
+        })
         .await;
     show(
         output,
@@ -91,10 +91,14 @@ pub(super) async fn replace(
             "Replica {index} will start again without its data. Is its machine switched off or drained?"
         ))?;
     }
-    let input =
-        json!({"cluster": cluster, "service": service, "index": index, "force": args.force});
+    let input = admin::ReplaceReplica {
+        cluster: Some(cluster.clone()),
+        service: service.clone(),
+        index,
+        force: args.force,
+    };
     let answer = client
-        .call_quorate("ReplaceReplica", input)
+        .request_json(&input)
         .await
         .map_err(|error| explained_in(error, service, cluster))?;
     let text = format!(

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use quorate_client::Client;
+use quorate_operations::{WithJson, admin, ecs};
 use quorate_resources::sites::{ABSENT_EVENT, PULL_FAILED_EVENT, PULLING_EVENT};
-use quorate_responses::{WithJson, admin, ecs};
-use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::commands::volume::jobs::note;
 use crate::failure::{Exit, Failure};
 use crate::render::short;
-use crate::response::Typed;
+use crate::response::Requests;
 
 /// The interval between polls.
 const POLL_EVERY: Duration = Duration::from_secs(1);
@@ -34,17 +33,14 @@ pub(crate) async fn wait(
     limit: Duration,
 ) -> Result<WithJson<ecs::Service>, Failure> {
     let deployment = &asked.deployments.first().cloned().unwrap_or_default();
-    let body = json!({"cluster": asked.cluster_arn, "services": [asked.service_arn]});
+    let body = ecs::DescribeServices::one(&asked.cluster_arn, &asked.service_arn);
     let name = &asked.service_name;
     let deadline = Instant::now() + limit;
     let mut seen = "no node answered".to_owned();
     loop {
-        match client.call("DescribeServices", body.clone()).await {
-            Ok(answer) => {
-                let service = answer
-                    .typed::<ecs::DescribeServicesResponse>()?
-                    .services
-                    .pop();
+        match client.request(&body).await {
+            Ok(mut answer) => {
+                let service = answer.services.pop();
                 let service = service.unwrap_or_default();
                 match deployment_state(&service, deployment) {
                     DeploymentState::Stable if absent_machines(&service).is_some() => {
@@ -78,14 +74,13 @@ pub(crate) async fn wait(
 }
 
 /// Returns a progress message if too few tasks are healthy. Scaling starts no deployment, so DescribeServices does not show
-/// whether new tasks are healthy. Returns `None` if the health is unknown, as with older nodes or restricted keys.
+/// whether new tasks are healthy. Returns `None` if the health is unknown, as with a restricted key.
 pub(super) async fn lacks_health(client: &Client, service: &ecs::Service) -> Option<String> {
-    let input = json!({"cluster": service.cluster_arn, "name": service.service_name});
-    let answer = client
-        .call_quorate("ListServiceSummaries", input)
-        .await
-        .and_then(Value::typed::<admin::ServiceSummaryList>)
-        .ok()?;
+    let input = admin::ListServiceSummaries(admin::SummaryRequest {
+        cluster: Some(service.cluster_arn.clone()),
+        name: Some(service.service_name.clone()),
+    });
+    let answer = client.request(&input).await.ok()?;
     let summary = answer.services.first()?;
     let (healthy, desired, detail) = (
         summary.healthy_count?,
@@ -199,6 +194,8 @@ fn is_rollback_target(service: &ecs::Service, deployment: &ecs::Deployment) -> b
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::Value;
+    use serde_json::json;
 
     fn service(deployments: Value, running: u64) -> Value {
         json!({"status": "ACTIVE", "desiredCount": 2, "runningCount": running, "pendingCount": 0, "deployments": deployments,

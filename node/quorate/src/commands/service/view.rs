@@ -1,6 +1,6 @@
 //! Renders services as a table, or one service in detail.
 
-use quorate_responses::{WithJson, ecs};
+use quorate_operations::{WithJson, ecs};
 
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, table, time};
@@ -85,12 +85,18 @@ fn scheduling(service: &ecs::Service) -> String {
     let limits = &service.deployment_configuration;
     format!(
         "{}, {}% to {}% while tasks are replaced",
-        service.scheduling_strategy, limits.minimum_healthy_percent, limits.maximum_percent
+        service.scheduling_strategy,
+        limits.minimum_healthy_percent.unwrap_or(0),
+        limits.maximum_percent.unwrap_or(0)
     )
 }
 
 fn breaker(service: &ecs::Service) -> String {
-    let breaker = &service.deployment_configuration.deployment_circuit_breaker;
+    let breaker = service
+        .deployment_configuration
+        .deployment_circuit_breaker
+        .clone()
+        .unwrap_or_default();
     match (breaker.enable, breaker.rollback) {
         (false, _) => "off",
         (true, false) => "on",

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, FromArgMatches};
+use quorate_operations::admin;
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_resources::sites::NetworkConfiguration;
-use quorate_responses::admin;
 use quorate_server::{Config, FIRST_ACCESS_KEY, FIRST_TOKENS, ServerError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -446,11 +446,7 @@ fn backup_advice(config: &Config) -> String {
          To back up everything to another site, run: quorate backup offsite URL\n\
          Every restore needs the key file, {}. Copy it to a safe place away from these machines.\n",
         directory.display(),
-        format_args!(
-            "{:#}",
-            jiff::SignedDuration::try_from(config.backup_every.duration())
-                .unwrap_or(jiff::SignedDuration::MAX)
-        ),
+        format_args!("{:#}", config.backup_every),
         config.backup_keep,
         config.key_file().display()
     )

@@ -4,14 +4,15 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use quorate_client::Client;
-use quorate_responses::ecs;
-use serde_json::json;
+use quorate_operations::{admin, ecs};
+use quorate_resources::reason::StoppedReason;
+use quorate_resources::task_definition::ContainerDefinition;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::logs::{LogReader, POLL, Prefix, warn};
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, short};
-use crate::response::Typed;
+use crate::response::Requests;
 use crate::signals::unless_interrupted;
 
 /// How long to wait for more output once the task has stopped. Each new line restarts the wait.
@@ -28,16 +29,14 @@ pub(crate) async fn attach(
     output: Format,
 ) -> Result<(), Failure> {
     let id = short(&task.task_arn).to_owned();
-    let definition: ecs::DescribeTaskDefinitionResponse = client
-        .call(
-            "DescribeTaskDefinition",
-            json!({"taskDefinition": task.task_definition_arn}),
-        )
-        .await?
-        .typed()?;
-    let is_deciding = |one: &&ecs::ContainerDefinition| {
-        container.map_or(one.essential != Some(false), |name| one.name == name)
-    };
+    let definition = client
+        .request(&ecs::DescribeTaskDefinition {
+            task_definition: task.task_definition_arn.clone(),
+            ..Default::default()
+        })
+        .await?;
+    let is_deciding =
+        |one: &&ContainerDefinition| container.map_or(one.is_essential(), |name| one.name == name);
     let deciding: Vec<&str> = definition
         .task_definition
         .container_definitions
@@ -68,27 +67,25 @@ async fn follow(
         container: task.containers.len() > 1,
         ..Prefix::default()
     };
-    let (mut reader, began, mut active_at) = (
-        LogReader::new(client, json!({"cluster": task.cluster_arn, "task": id})),
-        Instant::now(),
-        Instant::now(),
-    );
+    let logs = admin::ReadTaskLogs {
+        cluster: Some(task.cluster_arn.clone()),
+        task: id.to_owned(),
+        ..Default::default()
+    };
+    let mut reader = LogReader::new(client, logs);
+    let describe = ecs::DescribeTasks {
+        cluster: task.cluster_arn.clone(),
+        tasks: vec![id.to_owned()],
+        ..Default::default()
+    };
+    let began = Instant::now();
+    let mut active_at = began;
     loop {
-        let now = client
-            .call_until(
-                "DescribeTasks",
-                json!({"cluster": task.cluster_arn, "tasks": [id]}),
-                Instant::now() + CALL_LIMIT,
-            )
+        let mut described = client
+            .request_until(&describe, Instant::now() + CALL_LIMIT)
             .await?;
-        let (now, page) = (
-            now.typed::<ecs::DescribeTasksResponse>()?
-                .tasks
-                .pop()
-                .unwrap_or_default()
-                .value,
-            reader.next().await?,
-        );
+        let now = described.value.tasks.pop().unwrap_or_default().value;
+        let page = reader.next().await?;
         for event in &page.events {
             let line = prefix.render_as(output, event);
             // The exit code matters even if the output is no longer read.
@@ -110,9 +107,7 @@ async fn follow(
         } else if is_stopped && now.containers.iter().all(is_read) {
             return Ok(now);
         } else if active_at.elapsed() > OUTPUT_WAIT {
-            warn(
-                "the end of the task's output has not arrived; its agent may be disconnected or too old",
-            );
+            warn("the end of the task's output has not arrived; its agent may be disconnected");
             return Ok(now);
         } else if !is_stopped
             && now
@@ -155,8 +150,9 @@ fn exit_status(task: &ecs::Task, deciding: &[&str]) -> Result<(), Failure> {
     let was_stopped = |code: &i64| {
         task.stop_code == "EssentialContainerExited"
             && STOPPED_BY_SIGNAL.contains(code)
-            && !containers()
-                .any(|one| one.exit_code == Some(*code) && one.reason.starts_with("OutOfMemory"))
+            && !containers().any(|one| {
+                one.exit_code == Some(*code) && StoppedReason::OutOfMemory.is_in(&one.reason)
+            })
     };
     match codes
         .into_iter()
@@ -179,6 +175,7 @@ fn exit_status(task: &ecs::Task, deciding: &[&str]) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::response::example;
+    use serde_json::json;
 
     #[test]
     fn the_code_is_that_of_the_container_that_ended_the_task() {

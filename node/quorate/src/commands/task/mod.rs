@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, DESCRIBED_AT_ONCE, TaskStatus, client_token};
-use quorate_responses::{WithJson, admin, ecs};
-use serde_json::{Map, Value, json};
+use quorate_operations::{WithJson, admin, ecs};
+use quorate_resources::reason::ErrorReason;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub(crate) use self::attach::attach;
-pub(crate) use self::overrides::Overrides;
+pub(crate) use self::overrides::{Overrides, container_override};
 pub(crate) use self::view::refused;
 use self::view::tasks_table;
 use super::ClientArgs;
@@ -21,7 +22,8 @@ use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::outline::outline;
 use crate::render::{Format, show, show_text};
-use crate::response::{Typed, list_all};
+use crate::response::Requests;
+use crate::response::Typed;
 
 /// The subcommands for tasks.
 #[derive(Debug, Subcommand)]
@@ -162,43 +164,43 @@ pub(crate) async fn run(mut command: TaskCommand, client_args: &ClientArgs) -> R
 
 /// Runs the tasks. A client token makes retries idempotent.
 async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Failure> {
-    let mut body = json!({
-        "cluster": args.cluster, "taskDefinition": args.definition, "count": args.count, "clientToken": client_token(),
-    });
-    for (member, value) in [("group", &args.group), ("startedBy", &args.started_by)] {
-        if let Some(value) = value {
-            body[member] = json!(value);
-        }
-    }
+    let mut body = ecs::RunTask {
+        cluster: args.cluster.clone(),
+        task_definition: args.definition.clone(),
+        count: Some(args.count.into()),
+        client_token: client_token(),
+        ..Default::default()
+    };
+    body.group = args.group.clone().unwrap_or_default();
+    body.started_by = args.started_by.clone().unwrap_or_default();
     if let Some(service) = &args.network_of {
-        body["networkConfiguration"] = network_of(client, &args.cluster, service).await?;
+        body.network_configuration = Some(network_of(client, &args.cluster, service).await?);
     }
     if args.enable_execute_command {
-        body["enableExecuteCommand"] = json!(true);
+        body.enable_execute_command = true;
     }
     if let Some(overrides) = args
         .overrides
         .of_container(&args.definition, client)
         .await?
     {
-        body["overrides"] = json!({"containerOverrides": [overrides]});
+        body.overrides = Some(ecs::TaskOverride {
+            container_overrides: vec![overrides],
+        });
     }
     let deadline = Instant::now() + Duration::from_secs(args.wait.timeout);
-    let WithJson { mut json, value } = client
-        .call_until("RunTask", body, deadline)
-        .await
-        .map_err(|error| {
-            if error
-                .to_string()
-                .contains("Network Configuration must be provided")
-            {
-                Failure::from(error).next("add --network-of SERVICE")
-            } else {
-                error.into()
-            }
-        })?
-        .with_json()?;
-    let ecs::DescribeTasksResponse {
+    let WithJson { mut json, value } =
+        client
+            .request_until(&body, deadline)
+            .await
+            .map_err(|error| {
+                if crate::failure::reason_of(&error) == Some(ErrorReason::NetworkMissing) {
+                    Failure::from(error).next("add --network-of SERVICE")
+                } else {
+                    error.into()
+                }
+            })?;
+    let ecs::RunTaskResponse {
         mut tasks,
         failures,
     } = value;
@@ -227,18 +229,17 @@ async fn start(args: &RunArgs, client: &Client, output: Format) -> Result<(), Fa
     refused(&failures).map_or(Ok(()), Err)
 }
 
-async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
-    let mut body = Map::from_iter([("cluster".to_owned(), json!(args.cluster))]);
-    let filters = [
-        ("family", &args.family),
-        ("containerInstance", &args.instance),
-        ("startedBy", &args.started_by),
-    ];
-    body.extend(
-        filters
-            .iter()
-            .filter_map(|(member, value)| Some(((*member).to_owned(), json!(value.as_ref()?)))),
-    );
+async fn found(
+    args: &LsArgs,
+    client: &Client,
+) -> Result<WithJson<ecs::DescribeTasksResponse>, Failure> {
+    let filter = ecs::ListTasks {
+        cluster: args.cluster.clone(),
+        family: args.family.clone().unwrap_or_default(),
+        container_instance: args.instance.clone().unwrap_or_default(),
+        started_by: args.started_by.clone().unwrap_or_default(),
+        ..Default::default()
+    };
     let statuses: &[&str] = match args.status {
         Which::Running => &["RUNNING"],
         Which::Stopped => &["STOPPED"],
@@ -246,25 +247,32 @@ async fn found(args: &LsArgs, client: &Client) -> Result<Value, Failure> {
     };
     let mut arns = Vec::new();
     for status in statuses {
-        body.insert("desiredStatus".to_owned(), json!(status));
-        arns.extend(list_all(client, "ListTasks", Value::Object(body.clone()), "taskArns").await?);
+        arns.extend(
+            client
+                .all_pages(ecs::ListTasks {
+                    desired_status: (*status).to_owned(),
+                    ..filter.clone()
+                })
+                .await?,
+        );
     }
     Ok(client
-        .describe(
-            "DescribeTasks",
-            json!({"cluster": args.cluster}),
-            "tasks",
-            &arns,
-        )
+        .request_in_batches(&ecs::DescribeTasks {
+            cluster: args.cluster.clone(),
+            tasks: arns.clone(),
+            ..Default::default()
+        })
         .await?)
 }
 
 async fn describe(args: &TasksArgs, client: &Client, output: Format) -> Result<(), Failure> {
-    let body = json!({"cluster": args.cluster});
     let WithJson { mut json, value } = client
-        .describe("DescribeTasks", body, "tasks", &args.tasks)
-        .await?
-        .with_json()?;
+        .request_in_batches(&ecs::DescribeTasks {
+            cluster: args.cluster.clone(),
+            tasks: args.tasks.clone(),
+            ..Default::default()
+        })
+        .await?;
     let ecs::DescribeTasksResponse {
         mut tasks,
         failures,
@@ -284,11 +292,11 @@ async fn add_output(
     tasks: &mut [WithJson<ecs::Task>],
 ) -> Result<(), Failure> {
     for some in tasks.chunks_mut(DESCRIBED_AT_ONCE) {
-        let body = json!({"cluster": args.cluster, "tasks": arns(some)});
-        let outputs: admin::TaskOutputList = client
-            .call_quorate("DescribeTaskOutput", body)
-            .await?
-            .typed()?;
+        let body = admin::DescribeTaskOutput {
+            cluster: Some(args.cluster.clone()),
+            tasks: arns(some),
+        };
+        let outputs = client.request(&body).await?;
         for output in &outputs.tasks {
             let same = some
                 .iter_mut()
@@ -328,17 +336,15 @@ async fn stop(args: &StopArgs, client: &Client, output: Format) -> Result<(), Fa
     let TasksArgs { tasks, cluster } = &args.which;
     let mut stopped = Vec::new();
     for task in tasks {
-        let mut body = json!({"cluster": cluster, "task": task});
+        let mut body = ecs::StopTask {
+            cluster: cluster.clone(),
+            task: task.clone(),
+            ..Default::default()
+        };
         if let Some(reason) = &args.reason {
-            body["reason"] = json!(reason);
+            body.reason = reason.clone();
         }
-        stopped.push(
-            client
-                .call("StopTask", body)
-                .await?
-                .typed::<ecs::StopTaskResponse>()?
-                .task,
-        );
+        stopped.push(client.request(&body).await?.task);
     }
     if args.wait.wait {
         stopped = wait(client, cluster, &stopped, TaskStatus::Stopped, &args.wait).await?;
@@ -372,20 +378,16 @@ pub(super) async fn network_of(
     client: &Client,
     cluster: &str,
     service: &str,
-) -> Result<Value, Failure> {
-    let mut found: ecs::DescribeServicesResponse = client
-        .call(
-            "DescribeServices",
-            json!({"cluster": cluster, "services": [service]}),
-        )
-        .await?
-        .typed()?;
+) -> Result<ecs::NetworkConfiguration, Failure> {
+    let mut found = client
+        .request(&ecs::DescribeServices::one(cluster, service))
+        .await?;
     found
         .services
         .pop()
         .filter(|it| it.status != "INACTIVE")
-        .map(|mut it| it.json["networkConfiguration"].take())
-        .filter(|it| !it.is_null())
+        .map(|it| it.value.network_configuration)
+        .filter(|it| it.awsvpc_configuration.is_some())
         .ok_or_else(|| {
             Failure::new(
                 Exit::NotFound,

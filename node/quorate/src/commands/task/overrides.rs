@@ -2,12 +2,12 @@
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::ecs;
-use serde_json::{Map, Value, json};
+use quorate_operations::ecs;
+use quorate_resources::task_definition::KeyValuePair;
 
 use crate::commands::pair;
 use crate::failure::{Exit, Failure};
-use crate::response::Typed;
+use crate::response::Requests;
 
 #[derive(Args, Debug)]
 pub(crate) struct Overrides {
@@ -28,7 +28,7 @@ impl Overrides {
         &self,
         definition: &str,
         client: &Client,
-    ) -> Result<Option<Value>, Failure> {
+    ) -> Result<Option<ecs::ContainerOverride>, Failure> {
         // With only --container, an empty override is still sent, so that the API validates the name before the task starts.
         if self.env.is_empty() && self.command.is_empty() && self.container.is_none() {
             return Ok(None);
@@ -37,30 +37,17 @@ impl Overrides {
             Some(name) => name.clone(),
             None => only_container(definition, client).await?,
         };
-        let mut overrides = Map::from_iter([("name".to_owned(), json!(name))]);
-        if !self.env.is_empty() {
-            let pairs: Vec<Value> = self
-                .env
-                .iter()
-                .map(|(name, value)| json!({"name": name, "value": value}))
-                .collect();
-            overrides.insert("environment".to_owned(), json!(pairs));
-        }
-        if !self.command.is_empty() {
-            overrides.insert("command".to_owned(), json!(self.command));
-        }
-        Ok(Some(Value::Object(overrides)))
+        Ok(Some(container_override(&name, &self.env, &self.command)))
     }
 }
 
 async fn only_container(definition: &str, client: &Client) -> Result<String, Failure> {
-    let answer: ecs::DescribeTaskDefinitionResponse = client
-        .call(
-            "DescribeTaskDefinition",
-            json!({"taskDefinition": definition}),
-        )
-        .await?
-        .typed()?;
+    let answer = client
+        .request(&ecs::DescribeTaskDefinition {
+            task_definition: definition.to_owned(),
+            ..Default::default()
+        })
+        .await?;
     match &answer.task_definition.container_definitions[..] {
         [one] => Ok(one.name.clone()),
         many => {
@@ -72,5 +59,20 @@ async fn only_container(definition: &str, client: &Client) -> Result<String, Fai
             Err(Failure::new(Exit::Failed, what)
                 .next(format!("choose one with --container: {}", names.join(", "))))
         }
+    }
+}
+
+pub(crate) fn container_override(
+    name: &str,
+    variables: &[(String, String)],
+    command: &[String],
+) -> ecs::ContainerOverride {
+    ecs::ContainerOverride {
+        name: name.to_owned(),
+        environment: variables
+            .iter()
+            .map(|(name, value)| KeyValuePair::new(name, value))
+            .collect(),
+        command: command.to_vec(),
     }
 }

@@ -1,6 +1,6 @@
 //! Renders tasks as a table, and API failures as errors.
 
-use quorate_responses::{WithJson, ecs};
+use quorate_operations::{WithJson, ecs};
 
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, table};

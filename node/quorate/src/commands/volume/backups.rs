@@ -9,20 +9,21 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use quorate_client::Client;
-use quorate_responses::admin::{
-    BackupDestinationList, VolumeBackup, VolumeBackupList, VolumeRepository, VolumeRepositoryFiles,
+use quorate_operations::admin;
+use quorate_operations::admin::{
+    BackupDestinationList, VolumeBackup, VolumeBackupList, VolumeRepository,
 };
 use quorate_services::volumes::repository::{from_layout, restic_location};
 use serde_json::json;
 
+use super::Named;
 use super::jobs::{note, progress};
-use super::{Named, size};
 use crate::commands::backup_source::Source;
 use crate::commands::off_site::{self, BucketArgs};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, row, show, show_text, table, time};
-use crate::response::Typed as _;
+use crate::response::Requests;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
@@ -112,19 +113,14 @@ pub(super) async fn run(
             configure(
                 client,
                 &volume,
-                json!({"settings": BTreeMap::from_iter(settings)}),
+                BTreeMap::from_iter(settings),
+                false,
                 output,
             )
             .await
         }
         BackupCommand::Acknowledge(volume) => {
-            configure(
-                client,
-                &volume,
-                json!({"settings": {}, "acknowledge": true}),
-                output,
-            )
-            .await
+            configure(client, &volume, BTreeMap::new(), true, output).await
         }
         BackupCommand::Password {
             volume,
@@ -141,12 +137,12 @@ pub(super) async fn run(
             Err(Failure::new(Exit::Usage, "--access-key needs --from"))
         }
         BackupCommand::Password { volume, backup, .. } => {
-            let input = volume.with(backup.map_or_else(|| json!({}), |id| json!({"backup": id})));
-            show(
-                output,
-                &client.call_quorate("GetVolumePassword", input).await?,
-                variables,
-            )
+            let request = admin::GetVolumePassword {
+                cluster: Some(volume.cluster),
+                name: volume.name,
+                backup,
+            };
+            show(output, &client.request_json(&request).await?, variables)
         }
         BackupCommand::Export { volume, directory } => {
             let bytes = export(client, &volume, &directory).await?;
@@ -155,7 +151,7 @@ pub(super) async fn run(
                 &json!({"bytes": bytes}),
                 &format!(
                     "wrote {} to {}; for restic: quorate volume password {}\n",
-                    size(bytes),
+                    quorate_presentation::bytes(bytes),
                     directory.display(),
                     volume.name
                 ),
@@ -173,10 +169,10 @@ async fn show_backups(
 ) -> Result<(), Failure> {
     refresh(client, cluster).await;
     let answer = client
-        .call_quorate(
-            "DescribeVolumeBackups",
-            json!({"cluster": cluster, "name": name}),
-        )
+        .request_json(&admin::DescribeVolumeBackups {
+            cluster: Some(cluster.to_owned()),
+            name: name.map(str::to_owned),
+        })
         .await?;
     show(
         output,
@@ -203,10 +199,12 @@ fn show_repositories(all: &[VolumeRepository], output: Format) -> Result<(), Fai
 /// request reports them.
 pub(crate) async fn refresh(client: &Client, cluster: &str) {
     let answer = client
-        .call_quorate("RefreshVolumeBackups", json!({"cluster": cluster}))
+        .request(&admin::RefreshVolumeBackups {
+            cluster: Some(cluster.to_owned()),
+        })
         .await
         .unwrap_or_default();
-    for name in answer["lateDestinations"].as_array().into_iter().flatten() {
+    for name in answer.late_destinations {
         note(&format!(
             "quorate: warning: the destination {name} did not answer in time, so its backups are shown as of the last listing"
         ));
@@ -216,17 +214,21 @@ pub(crate) async fn refresh(client: &Client, cluster: &str) {
 async fn configure(
     client: &Client,
     volume: &Named,
-    input: serde_json::Value,
+    settings: BTreeMap<String, String>,
+    acknowledge: bool,
     output: Format,
 ) -> Result<(), Failure> {
     client
-        .call_quorate("ConfigureVolumeBackups", volume.with(input))
+        .request(&admin::ConfigureVolumeBackups {
+            cluster: Some(volume.cluster.clone()),
+            name: volume.name.clone(),
+            settings,
+            acknowledge,
+        })
         .await?;
     show(
         output,
-        &client
-            .call_quorate("DescribeVolumeBackups", volume.with(json!({})))
-            .await?,
+        &client.request_json(&volume.backups()).await?,
         summary,
     )
 }
@@ -296,21 +298,23 @@ async fn destination(
 ) -> Result<(), Failure> {
     match command {
         DestinationCommand::Ls => {}
-        DestinationCommand::Rm { name } => drop(
+        DestinationCommand::Rm { name } => {
             client
-                .call_quorate("DeleteBackupDestination", json!({"name": name}))
-                .await?,
-        ),
+                .request(&admin::DeleteBackupDestination { name: name.clone() })
+                .await?;
+        }
         DestinationCommand::Set { name, url, bucket } => {
-            let mut input = off_site::check(client, bucket.destination(&name, &url)?).await?;
-            input["name"] = name.into();
-            client.call_quorate("PutBackupDestination", input).await?;
+            let destination = bucket.destination(&name, &url)?;
+            off_site::check(client, &destination).await?;
+            client
+                .request(&admin::PutBackupDestination(destination))
+                .await?;
         }
     }
     show(
         output,
         &client
-            .call_quorate("DescribeBackupDestinations", json!({}))
+            .request_json(&admin::DescribeBackupDestinations)
             .await?,
         |list: &BackupDestinationList| {
             let others = list.destinations.iter().map(|(name, url)| row![name, url]);
@@ -336,22 +340,22 @@ async fn export(client: &Client, volume: &Named, directory: &Path) -> Result<u64
     if fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(failed(io::ErrorKind::DirectoryNotEmpty.into()));
     }
-    let read = async |input| {
+    let read = async |path: Option<&String>, start: usize| {
         client
-            .call_quorate("ReadVolumeRepository", volume.with(input))
-            .await?
-            .typed::<VolumeRepositoryFiles>()
+            .request(&admin::ReadVolumeRepository {
+                cluster: Some(volume.cluster.clone()),
+                name: volume.name.clone(),
+                path: path.cloned(),
+                start: start as u32,
+            })
+            .await
     };
-    let list = read(json!({})).await?;
+    let list = read(None, 0).await?;
     for (stored, size) in &list.sizes {
         let (path, mut data) = (directory.join(stored), Vec::new());
         while (data.len() as u64) < *size {
             let piece = STANDARD
-                .decode(
-                    read(json!({"path": stored, "start": data.len()}))
-                        .await?
-                        .data,
-                )
+                .decode(read(Some(stored), data.len()).await?.data)
                 .ok();
             data.extend(
                 piece
@@ -445,8 +449,8 @@ fn details(list: &VolumeBackupList) -> String {
         row![
             it.id,
             time(it.started_at),
-            size(it.bytes),
-            size(it.added_bytes),
+            quorate_presentation::bytes(it.bytes),
+            quorate_presentation::bytes(it.added_bytes),
             it.consistency,
             it.destination,
             format!("{:.8}", it.snapshot),

@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::admin::{VolumeJob, VolumeList};
-use serde_json::{Value, json};
+use quorate_operations::Request;
+use quorate_operations::admin;
+use quorate_operations::admin::VolumeJobRequest;
+use quorate_operations::admin::{VolumeJob, VolumeList};
 use tokio::time::sleep;
 
-use super::{Named, size};
+use super::Named;
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::id_prefix::Kind;
 use crate::render::{Format, short, show_text};
-use crate::response::Typed as _;
+use crate::response::Requests;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -101,23 +103,13 @@ pub(crate) struct RestoreOptions {
 }
 
 impl RestoreOptions {
-    pub(super) fn with(&self, input: Value) -> Value {
-        with_flags(
-            input,
-            &[
-                ("skipDamaged", self.skip_damaged),
-                ("leaveHostData", self.leave_host_data),
-            ],
-        )
+    pub(super) fn with(&self, request: VolumeJobRequest) -> VolumeJobRequest {
+        VolumeJobRequest {
+            skip_damaged: self.skip_damaged,
+            leave_host_data: self.leave_host_data,
+            ..request
+        }
     }
-}
-
-/// Adds the flags that are set. An older node refuses a member that it does not know.
-fn with_flags(mut input: Value, flags: &[(&str, bool)]) -> Value {
-    for (member, _) in flags.iter().filter(|it| it.1) {
-        input[member] = true.into();
-    }
-    input
 }
 
 #[derive(Args, Debug)]
@@ -134,8 +126,10 @@ pub(super) async fn run(
     command: JobCommand,
     output: Format,
 ) -> Result<(), Failure> {
-    let (operation, input, instance, job) = match command {
-        JobCommand::Backup(job) => ("BackUpVolume", json!({}), None, job),
+    let job = match command {
+        JobCommand::Backup(job) => {
+            start(client, &admin::BackUpVolume(job.volume.job()), job.detach).await?
+        }
         JobCommand::Restore {
             from,
             others,
@@ -144,86 +138,107 @@ pub(super) async fn run(
             only,
             options,
         } => {
-            super::backups::refresh(client, &from.job.volume.cluster).await;
-            let input = options
-                .with(json!({"backup": from.backup, "otherNames": others, "newName": new_name}));
-            (
-                "RestoreVolume",
-                with_flags(input, &[("only", only)]),
-                instance,
-                from.job,
-            )
+            let volume = &from.job.volume;
+            super::backups::refresh(client, &volume.cluster).await;
+            let container_instance = target(client, volume, instance).await?;
+            let request = VolumeJobRequest {
+                backup: from.backup,
+                other_names: others,
+                new_name,
+                only,
+                container_instance,
+                ..volume.job()
+            };
+            let restore = admin::RestoreVolume(options.with(request));
+            start(client, &restore, from.job.detach).await?
         }
         JobCommand::Move {
             job,
             to,
             leave_host_data,
-        } => (
-            "MoveVolume",
-            with_flags(json!({}), &[("leaveHostData", leave_host_data)]),
-            to,
-            job,
-        ),
-        JobCommand::Verify { from, all } => (
-            "VerifyVolumeBackup",
-            with_flags(json!({"backup": from.backup}), &[("allBackups", all)]),
-            None,
-            from.job,
-        ),
+        } => {
+            let request = VolumeJobRequest {
+                container_instance: target(client, &job.volume, to).await?,
+                leave_host_data,
+                ..job.volume.job()
+            };
+            start(client, &admin::MoveVolume(request), job.detach).await?
+        }
+        JobCommand::Verify { from, all } => {
+            let request = VolumeJobRequest {
+                backup: from.backup,
+                all_backups: all,
+                ..from.job.volume.job()
+            };
+            start(client, &admin::VerifyVolumeBackup(request), from.job.detach).await?
+        }
         JobCommand::Forget { job, backup } => {
-            ("DeleteVolumeBackup", json!({"backup": backup}), None, job)
+            let request = VolumeJobRequest {
+                backup: Some(backup),
+                ..job.volume.job()
+            };
+            start(client, &admin::DeleteVolumeBackup(request), job.detach).await?
         }
         JobCommand::Job {
             id,
             cancel,
             cluster,
-        } => {
-            let job = watch(
-                client,
-                if cancel {
-                    "CancelVolumeJob"
-                } else {
-                    "DescribeVolumeJob"
-                },
-                json!({"cluster": cluster, "id": id}),
-            )
-            .await?;
-            return if cancel {
-                show_text(
-                    output,
-                    &job,
-                    &format!("{}\n", job.reason.as_deref().unwrap_or_default()),
-                )
-            } else {
-                show_job(&job, output)
-            };
-        }
-    };
-    start(client, (operation, input), instance, job, output).await
-}
-
-/// Calls an operation that starts a job, and shows the job.
-pub(super) async fn start(
-    client: &Client,
-    (operation, mut input): (&str, Value),
-    instance: Option<String>,
-    JobArgs { volume, detach }: JobArgs,
-    output: Format,
-) -> Result<(), Failure> {
-    if let Some(instance) = instance {
-        input["containerInstance"] = Kind::Instance
-            .complete_one(client, &volume.cluster, &instance)
-            .await?
-            .into();
-    }
-    let job = match detach {
-        true => client
-            .call_quorate(operation, volume.with(input))
-            .await?
-            .typed()?,
-        false => watch(client, operation, volume.with(input)).await?,
+        } => return watch_or_cancel(client, cluster, id, cancel, output).await,
     };
     show_job(&job, output)
+}
+
+async fn watch_or_cancel(
+    client: &Client,
+    cluster: String,
+    id: String,
+    cancel: bool,
+    output: Format,
+) -> Result<(), Failure> {
+    let cluster = Some(cluster);
+    let id = admin::VolumeJobId {
+        cluster: cluster.clone(),
+        id,
+    };
+    if cancel {
+        let cancelled = client.request(&admin::CancelVolumeJob(id)).await?;
+        let job = wait(client, cluster, cancelled).await?;
+        let reason = job.reason.as_deref().unwrap_or_default();
+        return show_text(output, &job, &format!("{reason}\n"));
+    }
+    let job = client.request(&admin::DescribeVolumeJob(id)).await?;
+    show_job(&watch(client, cluster, job).await?, output)
+}
+
+/// The whole id of the instance that a job's user has named.
+pub(super) async fn target(
+    client: &Client,
+    volume: &Named,
+    instance: Option<String>,
+) -> Result<Option<String>, Failure> {
+    match instance {
+        Some(prefix) => Kind::Instance
+            .complete_one(client, &volume.cluster, &prefix)
+            .await
+            .map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Starts a job. Unless `detach` is set, waits for its end.
+pub(super) async fn start<R>(
+    client: &Client,
+    request: &R,
+    detach: bool,
+) -> Result<VolumeJob, Failure>
+where
+    R: Request<Response = VolumeJob> + AsRef<VolumeJobRequest>,
+{
+    let job = client.request(request).await?;
+    if detach {
+        return Ok(job);
+    }
+    watch(client, request.as_ref().cluster.clone(), job).await
 }
 
 /// Asks at a terminal, and fails unless the operator agrees.
@@ -245,7 +260,7 @@ pub(crate) fn note(line: &str) {
 
 pub(super) fn progress(job: &VolumeJob) -> String {
     let read = if job.done_bytes > 0 {
-        format!(", {} read", size(job.done_bytes))
+        format!(", {} read", quorate_presentation::bytes(job.done_bytes))
     } else {
         String::new()
     };
@@ -262,34 +277,41 @@ pub(super) fn progress(job: &VolumeJob) -> String {
     words.to_lowercase().replace('_', " ") + &read
 }
 
-/// Calls an operation that returns a job, and waits for its end.
-pub(super) async fn watch(
+/// Says how to cancel a job, and waits for its end.
+async fn watch(
     client: &Client,
-    operation: &str,
-    input: Value,
+    cluster: Option<String>,
+    job: VolumeJob,
 ) -> Result<VolumeJob, Failure> {
-    let (cluster, mut last) = (input["cluster"].clone(), String::new());
-    let mut job: VolumeJob = client.call_quorate(operation, input).await?.typed()?;
-    if job.status == "IN_PROGRESS" && operation != "CancelVolumeJob" {
+    if job.status == "IN_PROGRESS" {
         note(&format!(
             "Ctrl-C only stops watching. To cancel: quorate volume job {} --cancel",
             job.id
         ));
     }
+    wait(client, cluster, job).await
+}
+
+async fn wait(
+    client: &Client,
+    cluster: Option<String>,
+    mut job: VolumeJob,
+) -> Result<VolumeJob, Failure> {
+    let mut last = String::new();
     while job.status == "IN_PROGRESS" {
         if std::mem::replace(&mut last, progress(&job)) != last {
             note(&last);
         }
         sleep(POLL).await;
         match client
-            .call_quorate(
-                "DescribeVolumeJob",
-                json!({"cluster": cluster, "id": job.id}),
-            )
+            .request(&admin::DescribeVolumeJob(admin::VolumeJobId {
+                cluster: cluster.clone(),
+                id: job.id.clone(),
+            }))
             .await
         {
             Err(error) if error.is_passing() => {}
-            other => job = other?.typed()?,
+            other => job = other?,
         }
     }
     Ok(job)
@@ -351,7 +373,7 @@ fn skipped(job: &VolumeJob) -> String {
     }
 }
 
-fn show_job(job: &VolumeJob, output: Format) -> Result<(), Failure> {
+pub(super) fn show_job(job: &VolumeJob, output: Format) -> Result<(), Failure> {
     let outcome = outcome(job);
     show_text(
         output,
@@ -372,9 +394,11 @@ pub(crate) async fn move_all(
 ) -> Result<(), Failure> {
     loop {
         let list: VolumeList = client
-            .call_quorate("ListVolumes", json!({"cluster": cluster}))
-            .await?
-            .typed()?;
+            .request(&admin::ListVolumes(admin::VolumeRequest {
+                cluster: Some(cluster.to_owned()),
+                ..Default::default()
+            }))
+            .await?;
         let mut all = list.volumes.into_iter().map(|it| it.location);
         let Some(volume) = all.find(|it| {
             instances
@@ -384,10 +408,15 @@ pub(crate) async fn move_all(
             return Ok(());
         };
         note(&outcome(
-            &watch(
+            &start(
                 client,
-                "MoveVolume",
-                json!({"cluster": cluster, "name": volume.name, "excludedInstances": instances}),
+                &admin::MoveVolume(VolumeJobRequest {
+                    cluster: Some(cluster.to_owned()),
+                    name: volume.name.clone(),
+                    excluded_instances: instances.to_vec(),
+                    ..Default::default()
+                }),
+                false,
             )
             .await?,
         )?);

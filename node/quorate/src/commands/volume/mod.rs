@@ -6,13 +6,13 @@ mod recover;
 
 use clap::{Args, Subcommand};
 use quorate_client::Client;
-use quorate_responses::admin;
-use serde_json::{Value, json};
+use quorate_operations::admin;
 
 use super::ClientArgs;
 use crate::failure::Failure;
 use crate::id_prefix::Kind;
 use crate::render::{row, short, show, table, time, yes_or_no};
+use crate::response::Requests;
 
 /// The subcommands for sticky volumes.
 #[derive(Debug, Subcommand)]
@@ -83,19 +83,39 @@ pub(crate) struct Named {
 }
 
 impl Named {
-    fn with(&self, mut input: Value) -> Value {
-        (input["cluster"], input["name"]) = (json!(self.cluster), json!(self.name));
-        input
+    /// A request for a job on this volume.
+    fn job(&self) -> admin::VolumeJobRequest {
+        admin::VolumeJobRequest {
+            cluster: Some(self.cluster.clone()),
+            name: self.name.clone(),
+            ..Default::default()
+        }
+    }
+
+    fn backups(&self) -> admin::DescribeVolumeBackups {
+        admin::DescribeVolumeBackups {
+            cluster: Some(self.cluster.clone()),
+            name: Some(self.name.clone()),
+        }
     }
 }
 
 impl CopyArgs {
-    async fn call(&self, client: &Client, operation: &str, force: bool) -> Result<Value, Failure> {
+    async fn to_request(
+        &self,
+        client: &Client,
+        force: bool,
+    ) -> Result<admin::VolumeRequest, Failure> {
         let instance = Kind::Instance
             .complete_one(client, &self.cluster, &self.instance)
             .await?;
-        let input = json!({"cluster": self.cluster, "name": self.name, "containerInstance": instance, "generation": self.generation, "force": force});
-        Ok(client.call_quorate(operation, input).await?)
+        Ok(admin::VolumeRequest {
+            cluster: Some(self.cluster.clone()),
+            name: self.name.clone(),
+            container_instance: instance,
+            generation: self.generation,
+            force,
+        })
     }
 }
 
@@ -116,7 +136,10 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
         }
         VolumeCommand::Ls { cluster } => {
             let answer = client
-                .call_quorate("ListVolumes", json!({ "cluster": cluster }))
+                .request_json(&admin::ListVolumes(admin::VolumeRequest {
+                    cluster: Some(cluster.clone()),
+                    ..Default::default()
+                }))
                 .await?;
             show(client_args.output, &answer, copies_table)
         }
@@ -125,8 +148,13 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
             cluster,
             force: Force { force },
         } => {
-            let input = json!({"cluster": cluster, "name": name, "force": force});
-            let answer = client.call_quorate("ReleaseVolume", input).await?;
+            let input = admin::ReleaseVolume(admin::VolumeRequest {
+                cluster: Some(cluster.clone()),
+                name: name.clone(),
+                force,
+                ..Default::default()
+            });
+            let answer = client.request_json(&input).await?;
             show(client_args.output, &answer, |answer| {
                 format!(
                     "released {name}; the next task starts with an empty volume, and the old data stays on {}\n{}",
@@ -139,7 +167,8 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
             copy,
             force: Force { force },
         } => {
-            let answer = copy.call(&client, "UseVolumeCopy", force).await?;
+            let request = admin::UseVolumeCopy(copy.to_request(&client, force).await?);
+            let answer = client.request_json(&request).await?;
             show(client_args.output, &answer, |answer| {
                 format!(
                     "the next task of {} starts with the copy on {}\n{}",
@@ -150,7 +179,8 @@ pub(crate) async fn run(command: VolumeCommand, client_args: &ClientArgs) -> Res
             })
         }
         VolumeCommand::Delete(copy) => {
-            let answer = copy.call(&client, "DeleteVolumeCopy", false).await?;
+            let request = admin::DeleteVolumeCopy(copy.to_request(&client, false).await?);
+            let answer = client.request_json(&request).await?;
             show(client_args.output, &answer, |answer| {
                 deletion_report(answer, &copy.name, &instance(answer))
             })
@@ -209,7 +239,7 @@ fn copies_table(answer: &admin::VolumeList) -> String {
             at.instance_status,
             yes_or_no(at.agent_connected),
             copy.docker_volume,
-            copy.size_bytes.map(size),
+            copy.size_bytes.map(quorate_presentation::bytes),
             time(copy.last_used_at),
             tasks.join(",")
         ]
@@ -236,12 +266,4 @@ fn copies_table(answer: &admin::VolumeList) -> String {
         .clone()
         .unwrap_or_else(|| answer.volumes.iter().map(of_volume).collect());
     table(&heads, rows.iter().map(row))
-}
-
-fn size(bytes: u64) -> String {
-    match bytes {
-        ..0x10_0000 => format!("{} KiB", bytes >> 10),
-        0x10_0000..0x4000_0000 => format!("{} MiB", bytes >> 20),
-        _ => format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30)),
-    }
 }

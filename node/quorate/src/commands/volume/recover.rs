@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Client;
-use quorate_responses::admin::{
-    BackedUpVolume, VolumeBackup, VolumeBackupList, VolumeJob, VolumeList,
-};
-use serde_json::{Value, json};
+use quorate_operations::admin::{BackedUpVolume, VolumeBackup, VolumeBackupList, VolumeJob};
+use quorate_operations::{admin, ecs};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::Named;
@@ -17,7 +16,7 @@ use super::jobs::{self, RestoreOptions, confirm, note};
 use crate::commands::{cluster, instance};
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, show_text, time};
-use crate::response::Typed as _;
+use crate::response::Requests;
 
 const POLL: Duration = Duration::from_secs(1);
 /// The timeout of `until_settled`. It is longer than listing a destination may take.
@@ -66,7 +65,7 @@ pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> R
         name,
         cluster: args.cluster.unwrap_or_else(|| "default".to_owned()),
     };
-    let volume = settled_volumes(client, &named.cluster, named.with(json!({})))
+    let volume = settled_volumes(client, &named.cluster, named.backups())
         .await?
         .pop()
         .unwrap_or_default();
@@ -81,28 +80,30 @@ pub(super) async fn run(client: &Client, args: RecoverArgs, output: Format) -> R
     if !args.yes {
         confirm("Recover from this backup?")?;
     }
-    let input = args
-        .options
-        .with(json!({"backup": args.backup.as_ref().unwrap_or(&backup.id)}));
-    jobs::start(
+    let container_instance = jobs::target(client, &named, args.instance).await?;
+    let request = admin::VolumeJobRequest {
+        backup: Some(args.backup.unwrap_or_else(|| backup.id.clone())),
+        container_instance,
+        ..named.job()
+    };
+    let job = jobs::start(
         client,
-        ("RecoverVolume", input),
-        args.instance,
-        jobs::JobArgs {
-            volume: named,
-            detach: args.detach,
-        },
-        output,
+        &admin::RecoverVolume(args.options.with(request)),
+        args.detach,
     )
-    .await
+    .await?;
+    jobs::show_job(&job, output)
 }
 
 /// Warns if a connected machine has a copy of the volume. That happens when the old machine has rejoined as a new instance.
 async fn note_other_copies(client: &Client, named: &Named) {
     let list = client
-        .call_quorate("ListVolumes", json!({"cluster": named.cluster}))
+        .request(&admin::ListVolumes(admin::VolumeRequest {
+            cluster: Some(named.cluster.clone()),
+            ..Default::default()
+        }))
         .await;
-    let Some(list) = list.ok().and_then(|it| it.typed::<VolumeList>().ok()) else {
+    let Ok(list) = list else {
         return;
     };
     let current = list
@@ -153,14 +154,11 @@ async fn until_settled<T>(
 async fn settled_volumes(
     client: &Client,
     cluster: &str,
-    input: Value,
+    request: admin::DescribeVolumeBackups,
 ) -> Result<Vec<BackedUpVolume>, Failure> {
     refresh(client, cluster).await;
     until_settled(async || {
-        let list: VolumeBackupList = client
-            .call_quorate("DescribeVolumeBackups", input.clone())
-            .await?
-            .typed()?;
+        let list: VolumeBackupList = client.request(&request).await?;
         Ok((!list.is_awaited).then_some(list.volumes))
     })
     .await
@@ -221,14 +219,21 @@ fn announce<'a>(
 }
 
 async fn loss_of(client: &Client, cluster: String) -> Result<Loss, Failure> {
-    let input = json!({"cluster": cluster});
-    let mut volumes = settled_volumes(client, &cluster, input.clone()).await?;
+    let input = admin::ListVolumes(admin::VolumeRequest {
+        cluster: Some(cluster.clone()),
+        ..Default::default()
+    });
+    let mut volumes = settled_volumes(
+        client,
+        &cluster,
+        admin::DescribeVolumeBackups {
+            cluster: Some(cluster.clone()),
+            ..Default::default()
+        },
+    )
+    .await?;
     volumes.retain(|it| it.needs_recovery);
-    let unreported = client
-        .call_quorate("ListVolumes", input)
-        .await?
-        .typed::<VolumeList>()?
-        .unreported_instances;
+    let unreported = client.request(&input).await?.unreported_instances;
     let all = instance::describe_all(client, &cluster).await?;
     let silent = all
         .container_instances
@@ -269,7 +274,12 @@ async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Res
             match announce(volume, None) {
                 Ok(backup) => planned.push((
                     &volume.name,
-                    json!({"cluster": cluster, "name": volume.name, "backup": backup.id}),
+                    admin::VolumeJobRequest {
+                        cluster: Some(cluster.clone()),
+                        name: volume.name.clone(),
+                        backup: Some(backup.id.clone()),
+                        ..Default::default()
+                    },
                 )),
                 Err(_) => {
                     note(&format!(
@@ -303,10 +313,11 @@ async fn recover_all(client: &Client, args: &RecoverArgs, output: Format) -> Res
     for loss in &losses {
         for arn in &loss.instances {
             client
-                .call(
-                    "DeregisterContainerInstance",
-                    json!({"cluster": loss.cluster, "containerInstance": arn, "force": true}),
-                )
+                .request(&ecs::DeregisterContainerInstance {
+                    cluster: loss.cluster.clone(),
+                    container_instance: arn.clone(),
+                    force: true,
+                })
                 .await?;
         }
     }
@@ -354,8 +365,8 @@ fn report(done: &[VolumeJob], failed: &[&str], output: Format) -> Result<(), Fai
     .next("correct the causes above, and run the command again"))
 }
 
-async fn recover(client: &Client, input: Value) -> Result<VolumeJob, Failure> {
-    let job = jobs::watch(client, "RecoverVolume", input).await?;
+async fn recover(client: &Client, request: admin::VolumeJobRequest) -> Result<VolumeJob, Failure> {
+    let job = jobs::start(client, &admin::RecoverVolume(request), false).await?;
     jobs::outcome(&job)?.lines().for_each(note);
     Ok(job)
 }

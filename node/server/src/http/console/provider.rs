@@ -10,7 +10,7 @@ use http::request::Parts;
 use quorate_aws::exception::Exception;
 use quorate_console::{Params, ROOT};
 use quorate_core::Millis;
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services::admin::console::Token;
 use quorate_services::identity::provider::{Provider, SignIn};
 use quorate_services::records::Record;

@@ -1,24 +1,14 @@
 //! DescribeAccess: whether the caller may make a call, without making it.
 
 use quorate_aws::exception::Exception;
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeAccess;
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::ownership::home_cluster;
-use serde::Deserialize;
-use serde_json::{Map, Value};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Request {
-    service: String,
-    operation: String,
-    #[serde(default)]
-    input: Map<String, Value>,
-}
 
 pub(super) fn describe(
     cx: &Context<'_>,
-    request: Request,
+    request: DescribeAccess,
 ) -> Result<admin::AccessVerdict, Exception> {
     let operation = crate::find(&request.service, &request.operation)?;
     let input = operation.input(&json_body(&request.input))?;

@@ -3,36 +3,24 @@
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_length};
+use quorate_operations::admin::ReadAuditLog;
+use quorate_operations::{WithJson, admin};
 use quorate_proto::monitoring::AuditQuery;
 use quorate_proto::monitoring::node_request::Kind as Ask;
-use quorate_responses::{WithJson, admin};
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::monitoring::Monitoring;
-use serde::Deserialize;
 
 const LIMIT_DEFAULT: u32 = 100;
 /// Limits the size of a response: a line has at most 8 KiB, and each node sends up to this many lines.
 const LIMIT_MAX: u32 = 500;
 const FILTER_MAX: usize = 1024;
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-struct Request {
-    start_time: u64,
-    end_time: Option<u64>,
-    principal: String,
-    action: String,
-    resource: String,
-    decision: String,
-    limit: Option<u32>,
-}
-
 pub(super) async fn read(
     _: &Context<'_>,
     nodes: &dyn Monitoring,
     input: Input,
 ) -> Result<Bytes, Exception> {
-    let request: Request = input.read()?;
+    let request: ReadAuditLog = input.read()?;
     for filter in [&request.principal, &request.action, &request.resource] {
         check_length("A filter", filter, FILTER_MAX)?;
     }

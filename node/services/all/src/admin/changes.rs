@@ -9,7 +9,8 @@ use quorate_aws::input::Input;
 use quorate_core::history::{AppliedEntry, At, Cause};
 use quorate_core::ids::{ClusterName, TaskId};
 use quorate_core::{Change, Command, Item, Millis, State};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeChanges;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::render::capacity::ProviderJson;
 use quorate_services_ecs::ecs::render::cluster::ClusterJson;
@@ -18,7 +19,7 @@ use quorate_services_ecs::ecs::render::instance::{Include, InstanceJson};
 use quorate_services_ecs::ecs::render::service::service;
 use quorate_services_ecs::ecs::render::task::TaskJson;
 use quorate_services_ecs::ecs::{clusters, render};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::causes::cause_name;
@@ -31,18 +32,9 @@ const CAUSES_MAX: usize = 10;
 /// Members that the comparison ignores, because they change whenever anything else does.
 const NOISE: [&str; 2] = ["version", "events"];
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct DescribeChangesRequest {
-    cluster: Option<String>,
-    from: String,
-    to: Option<String>,
-    without_tasks: bool,
-}
-
 /// Handles DescribeChanges. Compares the state at `from` with the state at `to`, which defaults to now.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let asked: DescribeChangesRequest = input.read()?;
+    let asked: DescribeChanges = input.read()?;
     let cluster = asked
         .cluster
         .map(|text| clusters::existing(cx, Some(&text)));

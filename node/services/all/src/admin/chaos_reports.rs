@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
+use quorate_operations::admin::DescribeChaosReports;
+use quorate_operations::admin::PutChaosReport;
+use quorate_operations::admin::{ChaosReport, ChaosReportList};
 use quorate_resources::{Empty, Resource};
-use quorate_responses::admin::{ChaosReport, ChaosReportList};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_ecs::ecs::{clusters, services};
@@ -30,24 +32,10 @@ impl Resource for StoredReport {
     const KIND: &'static str = "quorate:chaos-report";
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PutRequest {
-    cluster: Option<String>,
-    report: ChaosReport,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DescribeRequest {
-    cluster: Option<String>,
-    id: Option<String>,
-}
-
 /// Stores a report, and deletes the oldest reports beyond the limits. Repeating the request replaces the report.
 pub(super) fn put(
     cx: &Context<'_>,
-    request: PutRequest,
+    request: PutChaosReport,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let report = request.report;
@@ -71,7 +59,7 @@ pub(super) fn put(
 
 pub(super) fn describe(
     cx: &Context<'_>,
-    request: DescribeRequest,
+    request: DescribeChaosReports,
 ) -> Result<ChaosReportList, Exception> {
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let stored = newest_first(cx.state, &format!("{}/", cluster.name));
@@ -99,7 +87,7 @@ fn validate(report: &ChaosReport) -> Result<(), String> {
             "A report's id must have 1 to {ID_LENGTH_MAX} letters, digits or hyphens."
         ));
     }
-    let bytes = serde_json::json!(report).to_string().len();
+    let bytes = quorate_resources::Document::of(report).text().len();
     if bytes > REPORT_BYTES_MAX {
         return Err(format!(
             "The report has {bytes} bytes; the limit is {REPORT_BYTES_MAX}."

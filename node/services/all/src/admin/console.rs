@@ -5,8 +5,8 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
+use quorate_operations::admin;
 use quorate_resources::Empty;
-use quorate_responses::admin;
 use quorate_services_base::access::KeyStamp;
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;

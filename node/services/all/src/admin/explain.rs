@@ -7,30 +7,22 @@ use quorate_aws::input::Input;
 use quorate_core::explain::{self, Chooser};
 use quorate_core::state::{Cluster, Service, ServiceEvent, Task, Topic, WaitingTask};
 use quorate_core::{Explained, forecast};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribePlacement;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::render::deployment::Counts;
 use quorate_services_ecs::ecs::render::explained::{choice, rows, rules};
 use quorate_services_ecs::ecs::render::service::event_id;
 use quorate_services_ecs::ecs::{clusters, render, services, tasks};
-use serde::Deserialize;
 
 use crate::attention::services::{condition, describe_failure};
 
 /// How many of a service's newest events are shown. They are the most likely to explain its placement.
 const EVENTS_SHOWN: usize = 5;
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DescribePlacementRequest {
-    cluster: Option<String>,
-    task: Option<String>,
-    service: Option<String>,
-}
-
 /// Handles DescribePlacement.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let asked: DescribePlacementRequest = input.read()?;
+    let asked: DescribePlacement = input.read()?;
     let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
     let shown = match (&asked.task, &asked.service) {
         (Some(task), None) => of_task(cx, cluster, task)?,

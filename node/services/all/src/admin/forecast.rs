@@ -11,60 +11,24 @@ use quorate_core::ids::{InstanceId, RequestId, TaskId};
 use quorate_core::placement::Refused;
 use quorate_core::state::{Cluster, Task};
 use quorate_core::{Command, Entry, IdGenerator, Item, Reply, State, apply};
-use quorate_responses::admin;
+use quorate_operations as api;
+use quorate_operations::Request;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribePlan;
+use quorate_operations::admin::PlannedDeployment;
+use quorate_operations::admin::PlannedDrain;
+use quorate_operations::admin::PlannedLoss;
+use quorate_operations::admin::PlannedRebalance;
+use quorate_operations::admin::PlannedScale;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_ecs::ecs::render::explained::refused;
 use quorate_services_ecs::ecs::{
     clusters, definitions, instances, model, refusals, render, services,
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// The maximum number of instances that one preview can drain. `UpdateContainerInstancesState` has the same limit.
 const DRAINED_MAX: usize = 10;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DescribePlanRequest {
-    cluster: Option<String>,
-    drain: Option<Drain>,
-    scale: Option<Scale>,
-    lose: Option<Lose>,
-    deploy: Option<Deploy>,
-    rebalance: Option<Rebalance>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Drain {
-    container_instances: Vec<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Scale {
-    service: String,
-    desired_count: i64,
-}
-
-#[derive(Deserialize)]
-struct Lose {
-    attribute: String,
-    #[serde(default)]
-    value: String,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Deploy {
-    service: String,
-    task_definition: Value,
-}
-
-#[derive(Deserialize)]
-struct Rebalance {
-    service: String,
-}
 
 /// A hypothetical change.
 struct Scenario {
@@ -77,10 +41,10 @@ struct Scenario {
 
 /// Handles DescribePlan.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let wanted: DescribePlanRequest = input.read()?;
+    let wanted: DescribePlan = input.read()?;
     let cluster = clusters::existing(cx, wanted.cluster.as_deref())?;
     let cluster = clusters::active(cx, &cluster.name)?;
-    let DescribePlanRequest {
+    let DescribePlan {
         drain,
         scale,
         lose,
@@ -128,7 +92,7 @@ fn id_generator(request: RequestId) -> IdGenerator {
 fn drain_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
-    drain: &Drain,
+    drain: &PlannedDrain,
 ) -> Result<Scenario, Exception> {
     check_list(
         "Container instances",
@@ -148,8 +112,12 @@ fn drain_scenario(
     })
 }
 
-fn loss_scenario(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Scenario, Exception> {
-    let Lose { attribute, value } = lose;
+fn loss_scenario(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    lose: &PlannedLoss,
+) -> Result<Scenario, Exception> {
+    let PlannedLoss { attribute, value } = lose;
     let commands = loses(cx.state, &cluster.name, attribute, value);
     if commands.is_empty() {
         return Err(Exception::invalid_parameter(format!(
@@ -166,9 +134,13 @@ fn loss_scenario(cx: &Context<'_>, cluster: &Cluster, lose: &Lose) -> Result<Sce
 fn scale_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
-    scale: &Scale,
+    scale: &PlannedScale,
 ) -> Result<Scenario, Exception> {
-    let change = json!({"service": scale.service, "desiredCount": scale.desired_count});
+    let change = api::ecs::UpdateService {
+        service: scale.service.clone(),
+        desired_count: Some(scale.desired_count),
+        ..Default::default()
+    };
     update_scenario(cx, cluster, change)
 }
 
@@ -176,16 +148,20 @@ fn scale_scenario(
 fn rebalance_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
-    rebalance: &Rebalance,
+    rebalance: &PlannedRebalance,
 ) -> Result<Scenario, Exception> {
-    let change = json!({"service": rebalance.service, "availabilityZoneRebalancing": "ENABLED"});
+    let change = api::ecs::UpdateService {
+        service: rebalance.service.clone(),
+        availability_zone_rebalancing: "ENABLED".into(),
+        ..Default::default()
+    };
     update_scenario(cx, cluster, change)
 }
 
 fn update_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
-    change: Value,
+    change: api::ecs::UpdateService,
 ) -> Result<Scenario, Exception> {
     Ok(Scenario {
         state: cx.state.clone(),
@@ -198,7 +174,7 @@ fn update_scenario(
 fn deploy_scenario(
     cx: &Context<'_>,
     cluster: &Cluster,
-    deploy: Deploy,
+    deploy: PlannedDeployment,
 ) -> Result<Scenario, Exception> {
     services::named(cx, cluster, &deploy.service)?;
     let input = checked("RegisterTaskDefinition", &deploy.task_definition)?;
@@ -214,7 +190,11 @@ fn deploy_scenario(
         state: &state,
         ..*cx
     };
-    let change = json!({"service": deploy.service, "taskDefinition": id.to_string()});
+    let change = api::ecs::UpdateService {
+        service: deploy.service,
+        task_definition: id.to_string(),
+        ..Default::default()
+    };
     let commands = vec![update(&after, cluster, change)?];
     Ok(Scenario {
         state,
@@ -224,9 +204,13 @@ fn deploy_scenario(
 }
 
 /// The command that UpdateService would propose.
-fn update(cx: &Context<'_>, cluster: &Cluster, mut change: Value) -> Result<Command, Exception> {
-    change["cluster"] = cluster.name.as_str().into();
-    let input = checked("UpdateService", &change)?;
+fn update(
+    cx: &Context<'_>,
+    cluster: &Cluster,
+    mut change: api::ecs::UpdateService,
+) -> Result<Command, Exception> {
+    change.cluster = cluster.name.to_string();
+    let input = checked("UpdateService", &change.to_call().input)?;
     command(services::update(cx, input)?)
 }
 

@@ -4,19 +4,12 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::Command;
+use quorate_operations::admin::GiveUpContainerInstance;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_ecs::ecs::{clusters, instances};
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct Request {
-    cluster: Option<String>,
-    container_instance: String,
-}
 
 pub(super) fn give_up(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let request: Request = input.read()?;
+    let request: GiveUpContainerInstance = input.read()?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let instance = instances::named(cx, cluster, &request.container_instance)?;
     if instance.is_reporting() {

@@ -1,7 +1,9 @@
 //! What Quorate adds to an OpenID Connect provider: keys given by hand, and sign-in for people.
 
 use quorate_aws::exception::Exception;
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::ConfigureIdentityProvider;
+use quorate_operations::admin::SignInRequest;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::provider::{Provider, SignIn};
 use quorate_services_base::identity::rows::{Entity, EntityKind, last_name};
@@ -10,36 +12,14 @@ use quorate_services_base::request::check_size;
 use quorate_services_identity::sts::guard;
 use quorate_services_identity::sts::token::KeySet;
 use quorate_services_identity::sts::web_identity::ACTION;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
 
 const SIGN_IN_BYTES_MAX: usize = 32 << 10;
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct Request {
-    provider: String,
-    keys: Option<Value>,
-    remove_keys: bool,
-    sign_in: Option<SignInRequest>,
-    remove_sign_in: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct SignInRequest {
-    client_id: String,
-    client_secret: Option<String>,
-    scopes: String,
-    claim: String,
-    roles: Vec<(String, String)>,
-}
 
 /// Handles ConfigureIdentityProvider.
 pub(super) fn configure(
     cx: &Context<'_>,
-    request: Request,
+    request: ConfigureIdentityProvider,
     changes: &mut Changes,
 ) -> Result<admin::IdentityProviderList, Exception> {
     let mut record = Record::find_provider(cx.state, cx.arn_scope, &request.provider)?;

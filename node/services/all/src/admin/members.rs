@@ -11,7 +11,8 @@ use quorate_core::ids::{NodeId, StoreId};
 use quorate_core::members::{self, Members, MembershipRequest, Objection};
 use quorate_core::state::{Invitation, NodeRecord};
 use quorate_core::{Command, Millis, Reply};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::NodeRequest;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::entropy;
 use quorate_services_base::keychain::TokenSecret;
@@ -20,15 +21,6 @@ use serde::{Deserialize, Serialize};
 
 /// The lifetime of a join token. It is long enough to set up a machine by hand, and short enough that a forgotten token is soon useless.
 const TOKEN_LIFETIME_MS: u64 = 3_600_000;
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct NodeRequest {
-    node_id: u64,
-    /// InviteNode only: the node that the new node replaces.
-    replaces: Option<u64>,
-    force: bool,
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -51,7 +51,7 @@ pub use self::access_keys::{fresh as fresh_access_key, user_id};
 pub use self::members::Welcome;
 pub(crate) use self::network::problem_of as network_problem;
 pub use self::network::record_check as record_network_check;
-pub use self::past::{gone, moment, parse_span};
+pub use self::past::{gone, moment};
 use crate::alerts;
 
 const NAME: &str = "quorate";
@@ -194,9 +194,9 @@ const OPERATIONS: &[Operation] = &[
 
 /// SaveBackup names the permission for `GET /backup`. It returns the key with which the client encrypts that download.
 fn new_backup_key(cx: &Context<'_>, _: Input) -> Result<Bytes, Exception> {
-    Ok(crate::json_body(
-        &serde_json::json!({"fileKey": crate::keychain::FileKey::new(cx.keychain)}),
-    ))
+    Ok(crate::json_body(&quorate_operations::admin::BackupKey {
+        file_key: quorate_resources::without_nulls(&crate::keychain::FileKey::new(cx.keychain)),
+    }))
 }
 
 /// The handler of operations that exist only to name a permission: for `GET /events` and the header `X-Quorate-At`.

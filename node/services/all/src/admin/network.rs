@@ -13,9 +13,11 @@ use quorate_core::network::{ADDRESS_ATTRIBUTE, Endpoint, PROBLEM_ATTRIBUTE};
 use quorate_core::state::{Instance, Task};
 use quorate_core::table::RowKey;
 use quorate_core::{Command, State};
+use quorate_operations::admin;
+use quorate_operations::admin::ConfigureNetwork;
+use quorate_operations::admin::ListEndpoints;
 use quorate_resources::NetworkCheck as Check;
 use quorate_resources::sites::NetworkConfiguration;
-use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::machines::instances;
 use quorate_services_base::records::{Changes, Record, Resource};
@@ -42,26 +44,10 @@ impl Resource for Report {
     const KIND: &'static str = "quorate:network-report";
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Scope {
-    cluster: Option<String>,
-    service: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub(super) struct ConfigureRequest {
-    encrypted: Option<bool>,
-    public_addresses: Option<Vec<String>>,
-    outside_proxies: Option<Vec<Ipv4Net>>,
-    drill_destinations: Option<Vec<Ipv4Net>>,
-}
-
 /// Changes the members that the request has.
 pub(super) fn configure(
     cx: &Context<'_>,
-    request: ConfigureRequest,
+    request: ConfigureNetwork,
     changes: &mut Changes,
 ) -> Result<admin::NetworkSettings, Exception> {
     let key = RowKey::new(NetworkConfiguration::KIND, NetworkConfiguration::ID);
@@ -241,7 +227,7 @@ fn render_instance(cx: &Context<'_>, instance: &Instance) -> admin::NetworkInsta
 
 pub(super) fn list_endpoints(
     cx: &Context<'_>,
-    scope: Scope,
+    scope: ListEndpoints,
 ) -> Result<admin::EndpointList, Exception> {
     let cluster = clusters::existing(cx, scope.cluster.as_deref())?;
     let service = scope

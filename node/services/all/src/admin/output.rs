@@ -5,24 +5,17 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::{Input, check_list};
 use quorate_core::state::{Container, Task};
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeTaskOutput;
 use quorate_resources::without_nulls;
-use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::clusters;
 use quorate_services_ecs::ecs::render::{self, Failure};
 use quorate_services_ecs::ecs::tasks::{DESCRIBED_MAX, find};
-use serde::Deserialize;
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct DescribeTaskOutputRequest {
-    cluster: Option<String>,
-    tasks: Vec<String>,
-}
 
 /// Returns at most 20 lines and 1 KiB for each container that exited with a non-zero code. The output is kept as long as the stopped task.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let asked: DescribeTaskOutputRequest = input.read()?;
+    let asked: DescribeTaskOutput = input.read()?;
     check_list("Tasks", &asked.tasks, DESCRIBED_MAX)?;
     let cluster = clusters::existing(cx, asked.cluster.as_deref())?;
     let mut answer = admin::TaskOutputList::default();

@@ -6,24 +6,16 @@ use quorate_aws::input::Input;
 use quorate_core::documents::definition::privileges::role_key;
 use quorate_core::ids::Family;
 use quorate_core::table::{RowKey, SECRET};
+use quorate_operations::admin::AssignOwner;
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
 use quorate_services_automation::scheduler::schedules::Schedule;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::image_rows::Repository;
 use quorate_services_base::{clusters, ownership};
 use quorate_services_volumes::volumes::destinations::Destination;
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Request {
-    cluster: String,
-    kind: String,
-    name: String,
-}
 
 pub(super) fn assign(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let Request {
+    let AssignOwner {
         cluster,
         kind,
         name,

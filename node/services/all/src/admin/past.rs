@@ -1,24 +1,19 @@
 //! Point-in-time reads: parses the time or log index that a caller names.
 
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use quorate_aws::exception::Exception;
 use quorate_aws::time;
 use quorate_core::Millis;
 use quorate_core::history::{At, Gone};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeHistory;
+use quorate_resources::span::Span;
 use quorate_services_base::context::Context;
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DescribeRequest {
-    at: Option<String>,
-}
 
 /// DescribeHistory: returns where the called node's history begins. Also resolves `at` to a time, unless it is a log index.
 pub(super) fn describe(
     cx: &Context<'_>,
-    request: DescribeRequest,
+    request: DescribeHistory,
 ) -> Result<admin::History, Exception> {
     let time = match request.at.map(|text| moment(&text, cx.now)).transpose()? {
         Some(At::Time(time)) => Some(time.as_epoch_seconds()),
@@ -42,9 +37,10 @@ pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
     }
     let time = match text.parse::<Timestamp>() {
         Ok(time) => u64::try_from(time.as_millisecond()).ok(),
-        Err(_) => parse_span(text)
-            .and_then(|span| u64::try_from(span.as_millis()).ok())
-            .map(|ms| now.minus_ms(ms).0),
+        Err(_) => text
+            .parse::<Span>()
+            .ok()
+            .map(|span| now.minus_ms(span.as_millis()).0),
     };
     match time.map(Millis) {
         Some(time) if time > now => Err(Exception::invalid_parameter(format!(
@@ -56,15 +52,6 @@ pub fn moment(text: &str, now: Millis) -> Result<At, Exception> {
             "{text:?} is not a point in time. Give a log index, a time such as 2026-11-22T18:30:00Z, or how long ago, such as 10m."
         ))),
     }
-}
-
-/// Parses a span such as `90s` or `3d`. A day has 24 hours.
-#[must_use]
-pub fn parse_span(text: &str) -> Option<SignedDuration> {
-    text.parse::<Span>()
-        .ok()?
-        .to_duration(SpanRelativeTo::days_are_24_hours())
-        .ok()
 }
 
 /// The error for a point in time that is older than the node's history.

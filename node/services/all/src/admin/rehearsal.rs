@@ -11,5 +11,5 @@ pub(super) fn ask(_: &Context<'_>, _: Input) -> Result<Intent, Exception> {
 }
 
 pub(super) fn answer(_: &Context<'_>, _: &Outcome) -> Result<Bytes, Exception> {
-    Ok(json_body(&serde_json::json!({})))
+    Ok(json_body(&quorate_resources::Empty {}))
 }

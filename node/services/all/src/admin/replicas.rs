@@ -5,34 +5,17 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::Command;
 use quorate_core::command::{VolumeAction, VolumeChange};
-use quorate_core::state::{ReplicaStatus, Service, TaskDefinition, replica_host};
+use quorate_core::state::{RegisteredDefinition, ReplicaStatus, Service, replica_host};
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeReplicas;
+use quorate_operations::admin::ReplaceReplica;
 use quorate_resources::stateful::{LABEL, REPLICAS_MAX};
-use quorate_responses::admin;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_ecs::ecs::{clusters, render, services};
 use quorate_services_volumes::volumes::start::check_idle;
-use serde::Deserialize;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DescribeRequest {
-    cluster: Option<String>,
-    service: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReplaceRequest {
-    cluster: Option<String>,
-    service: String,
-    index: u32,
-    /// Whether to go ahead although no other replica is healthy.
-    #[serde(default)]
-    force: bool,
-}
 
 pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let request: DescribeRequest = input.read()?;
+    let request: DescribeReplicas = input.read()?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let service = services::named(cx, cluster, &request.service)?;
     let definition = cx.state.stateful_definition(service);
@@ -48,7 +31,7 @@ pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
 fn replica(
     cx: &Context<'_>,
     service: &Service,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     index: u32,
 ) -> Option<admin::Replica> {
     let task = cx.state.replica_task(service, index);
@@ -76,7 +59,7 @@ fn replica(
 
 /// Releases all volumes of a replica at once. The release ends the replica's task, and marks the old copies as superseded.
 pub(super) fn replace(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
-    let request: ReplaceRequest = input.read()?;
+    let request: ReplaceReplica = input.read()?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let service = services::named(cx, cluster, &request.service)?;
     check_replacement(cx, service, &request).map_err(Exception::invalid_parameter)?;
@@ -105,7 +88,7 @@ pub(super) fn replace(cx: &Context<'_>, input: Input) -> Result<Intent, Exceptio
 fn check_replacement(
     cx: &Context<'_>,
     service: &Service,
-    request: &ReplaceRequest,
+    request: &ReplaceReplica,
 ) -> Result<(), String> {
     let name = &service.key.name;
     let index = request.index;

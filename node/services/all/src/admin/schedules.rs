@@ -8,7 +8,9 @@ use quorate_aws::input::Input;
 use quorate_aws::paging::Order;
 use quorate_core::Millis;
 use quorate_core::table::{Row, RowKey};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeSchedules;
+use quorate_operations::admin::RunSchedule;
 use quorate_services_automation::automation::runs::{self, Run, RunHistory};
 use quorate_services_automation::automation::timer::Timer;
 use quorate_services_automation::events::rules::{self, Rule};
@@ -17,26 +19,11 @@ use quorate_services_base::access::Need;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource as _};
 use quorate_services_base::{json, ownership, typed};
-use serde::Deserialize;
 
 /// How many upcoming occurrences are shown for a single source. A list of sources shows one occurrence per source.
 const NEXT_SHOWN: usize = 5;
 const RUNS_SHOWN: usize = 100;
 const DESCRIBE: &str = "quorate:DescribeSchedules";
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct DescribeRequest {
-    source: Option<String>,
-    #[serde(rename = "nextToken")]
-    _next_token: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RunRequest {
-    source: String,
-}
 
 fn not_found(source: &str) -> Exception {
     Exception::new(Kind::ResourceNotFound, format!("There is no {source}."))
@@ -61,7 +48,7 @@ pub(super) fn need(cx: &Context<'_>, action: &str, source: &str) -> Need {
 }
 
 pub(super) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    typed::list(cx, input, |cx, request: DescribeRequest, paging| {
+    typed::list(cx, input, |cx, request: DescribeSchedules, paging| {
         let shows = ownership::list_filter(cx);
         let is_visible = |source: &String| shows(&|| need(cx, DESCRIBE, source));
         if let Some(source) = request.source {
@@ -178,7 +165,7 @@ fn render_run(row: &Row) -> Option<admin::Run> {
 /// Adds a run of each target now, also while the source is disabled.
 pub(super) fn run(
     cx: &Context<'_>,
-    RunRequest { source }: RunRequest,
+    RunSchedule { source }: RunSchedule,
     changes: &mut Changes,
 ) -> Result<admin::QueuedRuns, Exception> {
     let invocations = match (schedule(cx, &source), rule(cx, &source)) {

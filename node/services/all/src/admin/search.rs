@@ -5,60 +5,25 @@ use std::cmp::Ordering;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
 use quorate_core::state::{DesiredStatus, Task};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::SearchTasks;
+use quorate_operations::admin::TaskOrder;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::tasks::Row;
 use quorate_services_ecs::ecs::{clusters, instances, services};
-use serde::Deserialize;
 
 /// The same limit as in DescribeTasks.
 const LIMIT_MAX: usize = 100;
 const FILTER_MAX: usize = 255;
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-pub(super) struct Request {
-    cluster: Option<String>,
-    service_name: Option<String>,
-    container_instance: Option<String>,
-    started_by: Option<String>,
-    /// If unset, both running and stopped tasks match.
-    desired_status: Option<Desired>,
-    /// Part of a task's family, group or status, or the start of its id.
-    filter: String,
-    sort: Sort,
-    descending: bool,
-    offset: usize,
-    limit: Option<usize>,
-}
-
-#[derive(Clone, Copy, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-enum Desired {
-    Running,
-    Stopped,
-}
-
-#[derive(Clone, Copy, Default, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Sort {
-    #[default]
-    Created,
-    Task,
-    Status,
-    Definition,
-    Group,
-    Instance,
-}
-
-fn compare(row: &Row<'_>, other: &Row<'_>, sort: Sort) -> Ordering {
+fn compare(row: &Row<'_>, other: &Row<'_>, sort: TaskOrder) -> Ordering {
     let first = match sort {
-        Sort::Created => row.created_at.cmp(&other.created_at),
-        Sort::Task => Ordering::Equal,
-        Sort::Status => row.status.cmp(&other.status),
-        Sort::Definition => row.definition.cmp(other.definition),
-        Sort::Group => row.group.cmp(other.group),
-        Sort::Instance => row.instance.cmp(&other.instance),
+        TaskOrder::Created => row.created_at.cmp(&other.created_at),
+        TaskOrder::Task => Ordering::Equal,
+        TaskOrder::Status => row.status.cmp(&other.status),
+        TaskOrder::Definition => row.definition.cmp(other.definition),
+        TaskOrder::Group => row.group.cmp(other.group),
+        TaskOrder::Instance => row.instance.cmp(&other.instance),
     };
     first.then(row.id.cmp(&other.id))
 }
@@ -80,7 +45,10 @@ fn matches(row: &Row<'_>, filter: &str) -> bool {
         || starts_id()
 }
 
-pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<admin::TaskSearch, Exception> {
+pub(super) fn tasks(
+    cx: &Context<'_>,
+    request: SearchTasks,
+) -> Result<admin::TaskSearch, Exception> {
     check_length("filter", &request.filter, FILTER_MAX)?;
     let limit = request.limit.unwrap_or(LIMIT_MAX);
     if !(1..=LIMIT_MAX).contains(&limit) {
@@ -124,8 +92,8 @@ pub(super) fn tasks(cx: &Context<'_>, request: Request) -> Result<admin::TaskSea
         }
     };
     let desired = request.desired_status.map(|desired| match desired {
-        Desired::Running => DesiredStatus::Running,
-        Desired::Stopped => DesiredStatus::Stopped,
+        admin::DesiredStatus::Running => DesiredStatus::Running,
+        admin::DesiredStatus::Stopped => DesiredStatus::Stopped,
     });
     let matching = all.filter(|row| {
         desired.is_none_or(|desired| row.desired == desired)

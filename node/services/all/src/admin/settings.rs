@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services_base::context::{Context, json_body};
 
 pub(super) fn describe(cx: &Context<'_>, _: Input) -> Result<Bytes, Exception> {

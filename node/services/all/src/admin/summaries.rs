@@ -7,26 +7,19 @@ use quorate_core::documents::Scheduling;
 use quorate_core::placement::ZONE;
 use quorate_core::state::health::is_healthy;
 use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskStatus, Topic};
-use quorate_responses::admin;
+use quorate_operations as api;
+use quorate_operations::Request;
+use quorate_operations::admin;
+use quorate_operations::admin::SummaryRequest;
 use quorate_services_base::access;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::clusters;
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::attention;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Request {
-    cluster: Option<String>,
-    /// Only the service with this name, or the instance with this id.
-    name: Option<String>,
-}
-
 pub(super) fn services(
     cx: &Context<'_>,
-    request: Request,
+    request: SummaryRequest,
 ) -> Result<admin::ServiceSummaryList, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let allows = access::checker(cx, crate::find("ecs", "DescribeServices")?);
@@ -36,7 +29,15 @@ pub(super) fn services(
                 .name
                 .as_ref()
                 .is_none_or(|name| name == one.key.name.as_str())
-            && allows(&|| json!({"cluster": cluster.as_str(), "services": [one.key.name.as_str()]}))
+            && allows(&|| {
+                api::ecs::DescribeServices {
+                    cluster: cluster.to_string(),
+                    services: vec![one.key.name.to_string()],
+                    ..Default::default()
+                }
+                .to_call()
+                .input
+            })
     });
     Ok(admin::ServiceSummaryList {
         services: visible.map(|one| service(cx, one)).collect(),
@@ -78,14 +79,25 @@ fn service(cx: &Context<'_>, service: &Service) -> admin::ServiceSummary {
 
 pub(super) fn instances(
     cx: &Context<'_>,
-    request: Request,
+    request: SummaryRequest,
 ) -> Result<admin::InstanceSummaryList, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let allows = access::checker(cx, crate::find("ecs", "DescribeContainerInstances")?);
     let visible = cx.state.instances_in(cluster).filter(|one| {
         one.status != InstanceStatus::Inactive
-            && request.name.as_ref().is_none_or(|name| *name == one.id.to_string())
-            && allows(&|| json!({"cluster": cluster.as_str(), "containerInstances": [one.id.to_string()]}))
+            && request
+                .name
+                .as_ref()
+                .is_none_or(|name| *name == one.id.to_string())
+            && allows(&|| {
+                api::ecs::DescribeContainerInstances {
+                    cluster: cluster.to_string(),
+                    container_instances: vec![one.id.to_string()],
+                    ..Default::default()
+                }
+                .to_call()
+                .input
+            })
     });
     Ok(admin::InstanceSummaryList {
         instances: visible.map(|one| instance(cx, one)).collect(),

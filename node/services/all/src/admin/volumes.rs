@@ -8,25 +8,14 @@ use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::network::ADDRESS_ATTRIBUTE;
 use quorate_core::state::{Cluster, CopyStatus, Instance, VolumeCopy};
 use quorate_core::{Command, Millis, Reply};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::VolumeRequest;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_ecs::ecs::refusals::no_such_copy;
 use quorate_services_ecs::ecs::{clusters, instances, render};
-use serde::Deserialize;
 
 /// ECS's limit on the length of a volume's name.
 const NAME_MAX: usize = 255;
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct VolumeRequest {
-    cluster: Option<String>,
-    name: String,
-    force: bool,
-    container_instance: String,
-    /// Optional if the instance has only one copy.
-    generation: Option<u64>,
-}
 
 pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let request: VolumeRequest = input.read()?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::state::ServiceStatus;
-use quorate_responses::project::UPLOADS_PREFIX;
+use quorate_operations::project::UPLOADS_PREFIX;
 use quorate_services_base::context::Context;
 use quorate_services_base::{blobs, quotas};
 use quorate_services_images::ecr::names::ImageName;

@@ -19,13 +19,15 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ClusterName;
-use quorate_responses::admin;
+use quorate_operations as api;
+use quorate_operations::Request as _;
+use quorate_operations::admin;
 use quorate_services_base::access;
 pub(crate) use quorate_services_base::condition::span;
 pub use quorate_services_base::condition::{Condition, Severity};
 use quorate_services_base::context::{Context, json_body};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 pub use self::nodes::NodeReport;
 use crate::projects;
@@ -177,20 +179,54 @@ impl Item {
 
     /// The input with which [`Kind::operation`] would describe the item's resource.
     fn request(&self) -> Value {
-        let cluster = self.cluster.as_ref().map(ClusterName::as_str);
-        match self.kind {
-            Kind::Service => json!({"cluster": cluster, "services": [self.name]}),
-            Kind::Instance => json!({"cluster": cluster, "containerInstances": [self.name]}),
-            Kind::Volume | Kind::Project => json!({"cluster": cluster}),
-            Kind::Job => json!({"cluster": cluster, "tasks": [self.name]}),
-            Kind::Schedule => json!({"source": self.name}),
+        let cluster = self.cluster.as_ref().map(ClusterName::to_string);
+        let call = match self.kind {
+            Kind::Service => api::ecs::DescribeServices {
+                cluster: cluster.unwrap_or_default(),
+                services: vec![self.name.clone()],
+                ..Default::default()
+            }
+            .to_call(),
+            Kind::Instance => api::ecs::DescribeContainerInstances {
+                cluster: cluster.unwrap_or_default(),
+                container_instances: vec![self.name.clone()],
+                ..Default::default()
+            }
+            .to_call(),
+            Kind::Volume => admin::ListVolumes(admin::VolumeRequest {
+                cluster,
+                ..Default::default()
+            })
+            .to_call(),
+            Kind::Project => api::project::DescribeProjects(api::project::Query {
+                cluster,
+                ..Default::default()
+            })
+            .to_call(),
+            Kind::Job => api::ecs::DescribeTasks {
+                cluster: cluster.unwrap_or_default(),
+                tasks: vec![self.name.clone()],
+                ..Default::default()
+            }
+            .to_call(),
+            Kind::Schedule => admin::DescribeSchedules {
+                source: Some(self.name.clone()),
+                ..Default::default()
+            }
+            .to_call(),
             Kind::Image => {
                 let parsed = quorate_services_images::ecr::names::ImageName::parse(&self.name);
                 let name = parsed.map_or(self.name.as_str(), |it| it.repository);
-                json!({"repositoryNames": [name.split([':', '@']).next()]})
+                api::ecr::DescribeRepositories {
+                    repository_names: vec![
+                        name.split([':', '@']).next().unwrap_or_default().to_owned(),
+                    ],
+                }
+                .to_call()
             }
-            _ => json!({}),
-        }
+            _ => return no_input(),
+        };
+        call.input
     }
 
     fn render(&self) -> admin::AttentionItem {
@@ -272,7 +308,7 @@ pub fn describe(cx: &Context<'_>, nodes: &[NodeReport], input: Input) -> Result<
         (Kind::Experiment, experiments::hints(cx)),
     ] {
         let (service, operation) = kind.operation();
-        if access::checker(cx, crate::find(service, operation)?)(&|| json!({})) {
+        if access::checker(cx, crate::find(service, operation)?)(&no_input) {
             hints.extend(of_kind);
         }
     }
@@ -302,4 +338,8 @@ fn expiry((not_before_s, not_after_s): (i64, i64), now_s: i64) -> Option<Conditi
     }
     (left_s < NOTICE_MAX_S.min(not_after_s.saturating_sub(not_before_s) / 6))
         .then(|| Condition::warning("Expiring", format!("The certificate expires in {left}.")))
+}
+
+fn no_input() -> Value {
+    Value::Object(serde_json::Map::new())
 }

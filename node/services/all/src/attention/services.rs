@@ -6,6 +6,7 @@ use quorate_core::state::{
     TaskStatus, Topic,
 };
 use quorate_resources::profile::NEWER_DATA_ADVICE;
+use quorate_resources::reason::StoppedReason;
 use quorate_services_base::context::Context;
 
 use super::{Condition, Item, Kind, Severity, span};
@@ -236,7 +237,7 @@ pub(crate) fn describe_failure(task: &Task) -> String {
         Some(format!(
             " ({}: {}exit code {})",
             one.name,
-            if one.reason.starts_with("OutOfMemory") {
+            if StoppedReason::OutOfMemory.is_in(&one.reason) {
                 "out of memory, "
             } else {
                 ""

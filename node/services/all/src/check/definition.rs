@@ -1,9 +1,10 @@
 //! Checks a task definition with the code that registers and runs it.
 
-use quorate_aws::exception::Exception;
-use quorate_core::documents::{DefinitionSpec, Features};
+use quorate_core::documents::Features;
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services_base::json::text;
-use quorate_services_ecs::ecs::{model, refusals};
+use quorate_services_ecs::ecs::definitions;
+use quorate_services_ecs::ecs::model;
 use serde_json::{Map, Value, json};
 
 use super::{Report, Verdict};
@@ -43,16 +44,23 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
     let Value::Object(members) = document else {
         return;
     };
-    let parse = |()| -> Result<(), Exception> {
-        DefinitionSpec::parse(&members).map_err(|error| refusals::definition(&error))?;
-        quorate_services_volumes::volumes::policy::check_labels(&members)
-    };
-    if let Err(why) = validated.and_then(parse)
+    let parsed = validated.and_then(|()| definitions::parse(&members));
+    if let Err(why) = parsed.and_then(|definition| definitions::validate(&definition))
         && is_complete
     {
         report.add(REGISTER, Verdict::Refused, why.message());
     }
-    let features = Features::of(&members);
+    let features = match TaskDefinition::from_object(&members) {
+        Ok(definition) => Features::of(&definition),
+        Err(_) if is_complete => return,
+        Err(why) => {
+            return report.add(
+                REGISTER,
+                Verdict::NotChecked,
+                format!("The definition cannot be read: {why}."),
+            );
+        }
+    };
     if let Some(what) = &features.unsupported {
         report.add(
             what,

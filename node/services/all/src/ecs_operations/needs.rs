@@ -11,6 +11,7 @@ use quorate_core::command::Tagged;
 use quorate_core::documents::definition::privileges::{self, Roles};
 use quorate_core::ids::{ClusterName, ServiceKey};
 use quorate_core::placement::{GROUP, PROVIDER};
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services_base::access::{ATTRIBUTE_KEY, SET_ATTRIBUTE};
 use quorate_services_base::access::{Need, each_named, texts, values_at};
 use quorate_services_base::context::Context;
@@ -40,12 +41,16 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
     let call = Call { cx, input, cluster };
     let mut needs = on_named_resources(&call, operation);
     match operation.name {
-        "RegisterTaskDefinition" => launch::add_privileges(
-            cx,
-            &mut needs,
-            &Roles::of(input),
-            &privileges::host_access(input),
-        ),
+        "RegisterTaskDefinition" => {
+            // The handler refuses a definition that cannot be read.
+            let definition = TaskDefinition::from_object(input).unwrap_or_default();
+            launch::add_privileges(
+                cx,
+                &mut needs,
+                &Roles::of(&definition),
+                &privileges::host_access(&definition),
+            );
+        }
         "RunTask"
         | "StartTask"
         | "CreateService"

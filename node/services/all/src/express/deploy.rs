@@ -4,17 +4,18 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::documents::{NetworkMode, Tags};
 use quorate_core::ids::{DeploymentId, ServiceKey};
-use quorate_core::state::{Service, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, Service};
+use quorate_operations as api;
+use quorate_operations::ecs;
+use quorate_operations::project::Proxying;
 use quorate_resources::elbv2::URL_TAG;
-use quorate_responses::ecs;
-use quorate_responses::project::Proxying;
-use quorate_services_base::access::values_at;
+use quorate_resources::task_definition;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::Given as _;
 use quorate_services_ecs::ecs::definitions;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::launch::definition::available_family;
 use super::row::Express;
@@ -95,7 +96,7 @@ pub(super) fn run<'a>(
 }
 
 impl Deployer<'_, '_> {
-    fn definition(&mut self, input: &Input) -> Result<TaskDefinition, Exception> {
+    fn definition(&mut self, input: &Input) -> Result<RegisteredDefinition, Exception> {
         let cx = self.steps.cx;
         let before = self
             .service
@@ -122,17 +123,10 @@ impl Deployer<'_, '_> {
                     self.key,
                     &cx.arn_scope.region,
                     before,
-                    input.object(),
+                    input.clone().read()?,
                 );
-                let plain = task["family"].as_str().unwrap_or_default();
-                task["family"] = available_family(cx.state, self.key, plain).into();
-                self.steps
-                    .call::<ecs::DescribeTaskDefinitionResponse>(
-                        "ecs:RegisterTaskDefinition",
-                        task,
-                    )?
-                    .task_definition
-                    .task_definition_arn
+                task.family = available_family(cx.state, self.key, &task.family);
+                self.steps.call(&task)?.task_definition.task_definition_arn
             }
         };
         self.row.newest.has_own_definition = self.request.task_definition_arn.given().is_some();
@@ -146,7 +140,10 @@ impl Deployer<'_, '_> {
         .cloned()
     }
 
-    fn network(&mut self, definition: &TaskDefinition) -> Result<Value, Exception> {
+    fn network(
+        &mut self,
+        definition: &RegisteredDefinition,
+    ) -> Result<Option<ecs::NetworkConfiguration>, Exception> {
         let (is_awsvpc, own) = (
             definition.spec.network_mode == NetworkMode::Awsvpc,
             &mut self.row.newest.network,
@@ -178,14 +175,18 @@ impl Deployer<'_, '_> {
                 definition::port(definition)?,
                 self.row.ingress.is_private,
             )
+            .map(Some)
         } else {
-            Ok(Value::Null)
+            Ok(None)
         }
     }
 
     /// Returns the entry for `loadBalancers`, and the target group for the new tasks. A new health check is applied to the idle
     /// group, so a wrong health check stops no running task.
-    fn target(&mut self, definition: &TaskDefinition) -> Result<(Value, String), Exception> {
+    fn target(
+        &mut self,
+        definition: &RegisteredDefinition,
+    ) -> Result<(ecs::LoadBalancer, String), Exception> {
         let proven = self
             .service
             .and_then(|it| it.completed)
@@ -211,7 +212,7 @@ impl Deployer<'_, '_> {
         let is_lenient = is_new && is_sticky || url.is_some() && path == "/";
         let is_awsvpc = definition.spec.network_mode == NetworkMode::Awsvpc;
         let group = crate::ingress::group_settings(is_awsvpc, port, path, is_lenient);
-        let matcher = group["Matcher"].clone();
+        let matcher = group.matcher.clone();
         let [serving, idle] = super::route::ensure(
             &mut self.row.ingress,
             &mut self.steps,
@@ -219,19 +220,32 @@ impl Deployer<'_, '_> {
             url.map(|it| &*it.value),
             group,
         )?;
-        let mut target = json!({"targetGroupArn": serving, "containerName": definition::CONTAINER, "containerPort": port});
+
         // ECS requires this role's ARN, but Quorate shifts traffic without assuming the role.
         let role = self
             .row
             .role
             .given()
             .map_or_else(|| super::usual_role(self.steps.cx), str::to_owned);
-        target["advancedConfiguration"] = json!({"alternateTargetGroupArn": idle, "productionListenerRule": self.row.ingress.rule, "roleArn": role});
+        let target = ecs::LoadBalancer {
+            target_group_arn: serving.clone(),
+            container_name: definition::CONTAINER.to_owned(),
+            container_port: Some(port.into()),
+            advanced_configuration: ecs::AdvancedConfiguration {
+                alternate_target_group_arn: idle.clone(),
+                production_listener_rule: self.row.ingress.rule.clone(),
+                role_arn: role,
+                ..Default::default()
+            },
+            ..Default::default()
+        };
         let changed = if is_new && !is_sticky { idle } else { serving };
-        self.steps.write(
-            "elasticloadbalancing:ModifyTargetGroup",
-            json!({"TargetGroupArn": changed, "HealthCheckPath": path, "Matcher": matcher}),
-        )?;
+        self.steps.write(&api::elbv2::ModifyTargetGroup {
+            target_group_arn: changed.clone(),
+            health_check_path: path.clone(),
+            matcher,
+            ..Default::default()
+        })?;
         if definition.features().profile.is_some() {
             for group in &self.row.ingress.groups {
                 crate::ingress::set_proxying(&mut self.steps, group, &Proxying::default())?;
@@ -240,21 +254,51 @@ impl Deployer<'_, '_> {
         Ok((target, changed))
     }
 
+    fn ensure_log_group(&mut self, definition: &RegisteredDefinition) -> Result<(), Exception> {
+        let exists = |name: &str| {
+            self.steps
+                .cx
+                .state
+                .table()
+                .get(&quorate_core::table::RowKey::new("logs:log-group", name))
+                .is_some()
+        };
+        match definition::log_group(definition) {
+            Some(name) if !exists(&name) => self.steps.write(&api::logs::CreateLogGroup {
+                log_group_name: name,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The members that only CreateService sets.
+    fn new_service(&self, definition: &RegisteredDefinition) -> ecs::CreateService {
+        let launch_type = definition
+            .parsed()
+            .requires_compatibilities
+            .iter()
+            .find(|it| *it == "FARGATE");
+        let tags = self.request.tags.iter();
+        ecs::CreateService {
+            cluster: self.key.cluster.to_string(),
+            service_name: self.key.name.to_string(),
+            task_definition: definition.id.to_string(),
+            tags: tags
+                .map(|tag| task_definition::Tag::new(&tag.key, &tag.value))
+                .collect(),
+            launch_type: launch_type.cloned().unwrap_or_default(),
+            health_check_grace_period_seconds: Some(GRACE_S),
+            enable_execute_command: self.request.tags.iter().any(|it| it.key == URL_TAG),
+            ..Default::default()
+        }
+    }
+
     fn deploy(&mut self, input: &Input) -> Result<(), Exception> {
         let (cx, definition) = (self.steps.cx, self.definition(input)?);
         self.steps
             .principals
             .extend(super::role(cx, &self.row.role));
-        if let Some(name) = definition::log_group(&definition)
-            && cx
-                .state
-                .table()
-                .get(&quorate_core::table::RowKey::new("logs:log-group", &name))
-                .is_none()
-        {
-            self.steps
-                .write("logs:CreateLogGroup", json!({"logGroupName": name}))?;
-        }
+        self.ensure_log_group(&definition)?;
         let (network, (target, group), limits) = (
             self.network(&definition)?,
             self.target(&definition)?,
@@ -265,40 +309,66 @@ impl Deployer<'_, '_> {
                 "A service with a sticky volume needs a maxTaskCount of 1.",
             ));
         }
-        let mut body = json!({
-            "cluster": self.key.cluster, "taskDefinition": definition.id.to_string(), "networkConfiguration": network, "loadBalancers": [target],
-            "desiredCount": self.service.map_or(1, |it| it.spec.desired_count).clamp(limits.min_task_count, limits.max_task_count),
-            "deploymentConfiguration": {
-                "strategy": if target["targetGroupArn"] == group { "ROLLING" } else { "BLUE_GREEN" }, "bakeTimeInMinutes": 0,
-                "deploymentCircuitBreaker": {"enable": true, "rollback": true},
-            },
-        });
+        let count = self
+            .service
+            .map_or(1, |it| it.spec.desired_count)
+            .clamp(limits.min_task_count, limits.max_task_count);
+        let configuration = deployment_configuration(target.target_group_arn != group);
         if self.service.is_some() {
-            (body["service"], body["forceNewDeployment"]) = (json!(self.key.name), true.into());
-            self.steps.deploy("ecs:UpdateService", body, input)?;
+            let update = ecs::UpdateService {
+                cluster: self.key.cluster.to_string(),
+                service: self.key.name.to_string(),
+                task_definition: definition.id.to_string(),
+                network_configuration: network,
+                load_balancers: Some(vec![target]),
+                desired_count: Some(count),
+                deployment_configuration: configuration,
+                force_new_deployment: true,
+                ..Default::default()
+            };
+            self.steps.deploy(&update, input)?;
             // The deployment keeps its strategy.
-            self.steps.deploy("ecs:UpdateService", json!({"cluster": self.key.cluster, "service": self.key.name, "deploymentConfiguration": {"strategy": "ROLLING"}}), input)?;
+            self.steps.deploy(
+                &ecs::UpdateService {
+                    cluster: self.key.cluster.to_string(),
+                    service: self.key.name.to_string(),
+                    deployment_configuration: ecs::DeploymentConfiguration {
+                        strategy: "ROLLING".into(),
+                        ..Default::default()
+                    },
+                    ..Default::default()
+                },
+                input,
+            )?;
         } else {
-            let launch_type = values_at(&definition.document.object(), "requiresCompatibilities")
-                .into_iter()
-                .find(|it| it == "FARGATE");
-            (
-                body["serviceName"],
-                body["tags"],
-                body["launchType"],
-                body["healthCheckGracePeriodSeconds"],
-            ) = (
-                json!(self.key.name),
-                json!(self.request.tags),
-                json!(launch_type),
-                GRACE_S.into(),
-            );
-            body["enableExecuteCommand"] =
-                self.request.tags.iter().any(|it| it.key == URL_TAG).into();
-            self.steps.deploy("ecs:CreateService", body, input)?;
+            let create = ecs::CreateService {
+                network_configuration: network,
+                load_balancers: vec![target],
+                desired_count: Some(count),
+                deployment_configuration: configuration,
+                ..self.new_service(&definition)
+            };
+            self.steps.deploy(&create, input)?;
         }
         // The next step concerns only this service, so the permission for the call itself is enough.
         self.steps.principals.clear();
         scaling::ensure(&mut self.steps, self.key, self.row, &group)
+    }
+}
+
+fn deployment_configuration(shifts_traffic: bool) -> ecs::DeploymentConfiguration {
+    let strategy = if shifts_traffic {
+        "BLUE_GREEN"
+    } else {
+        "ROLLING"
+    };
+    ecs::DeploymentConfiguration {
+        strategy: strategy.to_owned(),
+        bake_time_in_minutes: Some(0),
+        deployment_circuit_breaker: Some(ecs::DeploymentCircuitBreaker {
+            enable: true,
+            rollback: true,
+        }),
+        ..Default::default()
     }
 }

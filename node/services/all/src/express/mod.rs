@@ -13,13 +13,14 @@ use quorate_aws::input::Input;
 use quorate_core::ids::{DeploymentId, ServiceKey};
 use quorate_core::state::{Service, ServiceStatus};
 use quorate_core::{Command, Reply};
+use quorate_operations as api;
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::context::{Caller, Context, Intent, Outcome};
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, derived_id};
 use quorate_services_ecs::ecs::express::{definition, render, row};
 use quorate_services_ecs::ecs::{clusters, services};
 use serde::Deserialize;
-use serde_json::json;
 
 pub(crate) use self::row::Express;
 use crate::steps::Steps;
@@ -142,7 +143,8 @@ pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
         Some(ServiceStatus::Active) => Err(Exception::invalid_parameter(format!(
             "Creation of service was not idempotent. The service {} exists.",
             key.name
-        ))),
+        ))
+        .because(ErrorReason::ServiceExists)),
         _ => deploy::run(
             Steps::new(cx, &key.cluster),
             &input,
@@ -186,17 +188,13 @@ fn remove(
 ) -> Result<Intent, Exception> {
     let mut steps = Steps::new(cx, &key.cluster);
     let mut changes = Changes::default();
-    steps.remove(
-        "application-autoscaling:DeregisterScalableTarget",
-        scaling::request(key, json!({})),
-    );
+    scaling::remove(&mut steps, key);
     route::remove(&mut record.data.ingress, &mut steps);
     secrets::remove(&mut steps, key);
     for group in &record.data.ingress.groups {
-        steps.remove(
-            "elasticloadbalancing:DeleteTargetGroup",
-            json!({"TargetGroupArn": group}),
-        );
+        steps.remove(&api::elbv2::DeleteTargetGroup {
+            target_group_arn: group.clone(),
+        });
     }
     record.expires_at = Some(cx.now.plus_ms(KEPT_MS));
     changes.put(&record);

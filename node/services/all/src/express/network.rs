@@ -2,10 +2,10 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
+use quorate_operations as api;
+use quorate_operations::ec2;
 use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, EXPRESS_SUBNET_TAG, SecurityGroup};
-use quorate_responses::ec2;
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
 
 use super::row::Network;
 use crate::steps::Steps;
@@ -15,19 +15,32 @@ const CIDR: &str = "10.254.0.0/16";
 /// The description of the security groups that open a service's port.
 const DESCRIPTION: &str = "The port of Express services";
 
-fn filters(all: &[(&str, &str)]) -> Value {
-    json!({"Filters": Vec::from_iter(all.iter().map(|(name, value)| json!({"Name": name, "Values": [value]})))})
+fn filters(all: &[(&str, &str)]) -> Vec<ec2::Filter> {
+    all.iter()
+        .map(|(name, value)| ec2::Filter {
+            name: (*name).to_owned(),
+            values: vec![(*value).to_owned()],
+        })
+        .collect()
 }
 
-fn tagged(kind: &str, key: &str, value: &str) -> Value {
-    json!([{"ResourceType": kind, "Tags": [{"Key": key, "Value": value}]}])
+fn tagged(kind: &str, key: &str, value: &str) -> Vec<ec2::TagSpecification> {
+    vec![ec2::TagSpecification {
+        resource_type: kind.to_owned(),
+        tags: vec![ec2::Tag {
+            key: key.to_owned(),
+            value: value.to_owned(),
+        }],
+    }]
 }
 
 /// The subnets for a service that names none. The result is never empty.
 pub(crate) fn default_subnets(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
     for filter in [&format!("tag:{EXPRESS_SUBNET_TAG}"), "default-for-az"] {
-        let found: ec2::DescribeSubnetsResult =
-            steps.call("ec2:DescribeSubnets", filters(&[(filter, "true")]))?;
+        let found: ec2::DescribeSubnetsResult = steps.call(&ec2::DescribeSubnets {
+            filters: filters(&[(filter, "true")]),
+            ..Default::default()
+        })?;
         if !found.subnets.is_empty() {
             return Ok(found.subnets);
         }
@@ -36,11 +49,15 @@ pub(crate) fn default_subnets(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>,
 }
 
 fn create_subnet(steps: &mut Steps<'_>) -> Result<Vec<ec2::Subnet>, Exception> {
-    let vpc: ec2::CreateVpcResult = steps.call(
-        "ec2:CreateVpc",
-        json!({"CidrBlock": CIDR, "TagSpecifications": tagged("vpc", "Name", "express")}),
-    )?;
-    let created: ec2::CreateSubnetResult = steps.call("ec2:CreateSubnet", json!({"VpcId": vpc.vpc.vpc_id, "CidrBlock": CIDR, "TagSpecifications": tagged("subnet", EXPRESS_SUBNET_TAG, "true")}))?;
+    let vpc: ec2::CreateVpcResult = steps.call(&ec2::CreateVpc {
+        cidr_block: CIDR.to_owned(),
+        tag_specifications: tagged("vpc", "Name", "express"),
+    })?;
+    let created: ec2::CreateSubnetResult = steps.call(&ec2::CreateSubnet {
+        vpc_id: vpc.vpc.vpc_id,
+        cidr_block: CIDR.to_owned(),
+        tag_specifications: tagged("subnet", EXPRESS_SUBNET_TAG, "true"),
+    })?;
     Ok(vec![created.subnet])
 }
 
@@ -51,12 +68,17 @@ pub(super) fn is_private(steps: &mut Steps<'_>, subnets: &[String]) -> Result<bo
     }
     let defaults = default_subnets(steps)?;
     for subnet in steps
-        .call::<ec2::DescribeSubnetsResult>("ec2:DescribeSubnets", json!({"SubnetIds": subnets}))?
+        .call(&ec2::DescribeSubnets {
+            subnet_ids: subnets.to_vec(),
+            ..Default::default()
+        })?
         .subnets
     {
         let mut table = |by: &[(&str, &str)]| {
             steps
-                .call::<ec2::DescribeRouteTablesResult>("ec2:DescribeRouteTables", filters(by))
+                .call(&ec2::DescribeRouteTables {
+                    filters: filters(by),
+                })
                 .map(|mut it| it.route_tables.pop())
         };
         let routes = table(&[("association.subnet-id", &subnet.subnet_id)])?
@@ -83,7 +105,7 @@ pub(super) fn configuration(
     network: &mut Network,
     port: u16,
     is_private: bool,
-) -> Result<Value, Exception> {
+) -> Result<api::ecs::NetworkConfiguration, Exception> {
     let defaults = default_subnets(steps)?;
     let is_added = |id: &String| {
         Record::<SecurityGroup>::get(&steps.state, id)
@@ -106,30 +128,48 @@ pub(super) fn configuration(
     if network.subnets.is_empty() {
         network.subnets = defaults.iter().map(|it| it.subnet_id.clone()).collect();
     }
-    let mut found: ec2::DescribeSecurityGroupsResult = steps.call(
-        "ec2:DescribeSecurityGroups",
-        filters(&[("vpc-id", &defaults[0].vpc_id), ("group-name", &name)]),
-    )?;
+    let mut found: ec2::DescribeSecurityGroupsResult =
+        steps.call(&ec2::DescribeSecurityGroups {
+            filters: filters(&[("vpc-id", &defaults[0].vpc_id), ("group-name", &name)]),
+            ..Default::default()
+        })?;
     let group = if let Some(found) = found.security_groups.pop() {
         found.group_id
     } else {
-        let body = json!({"VpcId": defaults[0].vpc_id, "GroupName": name, "Description": DESCRIPTION, "TagSpecifications": tagged("security-group", COMPOSE_NETWORK_TAG, &name)});
-        let id = steps
-            .call::<ec2::CreateSecurityGroupResult>("ec2:CreateSecurityGroup", body)?
-            .group_id;
-        let mut rule = json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port});
+        let body = ec2::CreateSecurityGroup {
+            vpc_id: defaults[0].vpc_id.clone(),
+            group_name: name.clone(),
+            description: DESCRIPTION.to_owned(),
+            tag_specifications: tagged("security-group", COMPOSE_NETWORK_TAG, &name),
+        };
+        let id = steps.call(&body)?.group_id;
+        let mut rule = ec2::IpPermission {
+            ip_protocol: "tcp".into(),
+            from_port: Some(port.into()),
+            to_port: Some(port.into()),
+            ..Default::default()
+        };
         if named.is_empty() {
-            rule["IpRanges"] = json!([{"CidrIp": "0.0.0.0/0"}]);
+            rule.ip_ranges.push(ec2::IpRange {
+                cidr_ip: "0.0.0.0/0".into(),
+                ..Default::default()
+            });
         } else {
             let balancer = crate::ingress::balancer(steps, is_private)?;
-            rule["UserIdGroupPairs"] = json!([{"GroupId": crate::ingress::balancer_group(steps, &balancer, &defaults[0].vpc_id)?}]);
+            rule.user_id_group_pairs.push(ec2::UserIdGroupPair {
+                group_id: crate::ingress::balancer_group(steps, &balancer, &defaults[0].vpc_id)?,
+                ..Default::default()
+            });
         }
-        steps.write(
-            "ec2:AuthorizeSecurityGroupIngress",
-            json!({"GroupId": id, "IpPermissions": [rule]}),
-        )?;
+        steps.write(&ec2::AuthorizeSecurityGroupIngress {
+            group_id: id.clone(),
+            ip_permissions: vec![rule.clone()],
+        })?;
         id
     };
     let groups = [named, vec![group]].concat();
-    Ok(json!({"awsvpcConfiguration": {"subnets": network.subnets, "securityGroups": groups}}))
+    Ok(api::ecs::NetworkConfiguration::new(
+        network.subnets.clone(),
+        groups,
+    ))
 }

@@ -2,11 +2,10 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::ids::ServiceKey;
+use quorate_operations::elbv2;
+use quorate_operations::project::ADDRESS_IN_USE;
 use quorate_resources::elbv2::{Rule, URL_TAG};
-use quorate_responses::elbv2;
-use quorate_responses::project::ADDRESS_IN_USE;
 use quorate_services_base::request::derived_id;
-use serde_json::{Value, json};
 
 use super::row::Ingress;
 use crate::ingress::{self, Address, Route, certificates, label};
@@ -23,7 +22,7 @@ pub(super) fn ensure(
     steps: &mut Steps<'_>,
     key: &ServiceKey,
     url: Option<&str>,
-    mut group: Value,
+    mut group: elbv2::CreateTargetGroup,
 ) -> Result<[String; GROUPS_OF_SERVICE], Exception> {
     let address = Address::parse(url.unwrap_or(DEFAULT_URL))
         .filter(|it| !it.has_wildcard())
@@ -34,15 +33,8 @@ pub(super) fn ensure(
         })?;
     while row.groups.len() < GROUPS_OF_SERVICE {
         let hash = derived_id("", format!("{} {}", steps.cx.request, row.groups.len()));
-        group["Name"] = format!("{:.22}{hash:.9}", label(key)).into();
-        let created: elbv2::DescribeTargetGroupsOutput =
-            steps.call("elasticloadbalancing:CreateTargetGroup", group.clone())?;
-        row.groups.extend(
-            created
-                .target_groups
-                .into_iter()
-                .map(|it| it.value.target_group_arn),
-        );
+        group.name = format!("{:.22}{hash:.9}", label(key));
+        row.groups.push(ingress::create_group(steps, &group)?);
     }
     // A new deployment first returns the traffic to the last one that completed.
     let state = steps.cx.state;
@@ -118,10 +110,9 @@ fn add(
 
 /// Removes the service's rule, and what only that rule used.
 pub(super) fn remove(row: &mut Ingress, steps: &mut Steps<'_>) {
-    steps.remove(
-        "elasticloadbalancing:DeleteRule",
-        json!({"RuleArn": row.rule}),
-    );
+    steps.remove(&elbv2::DeleteRule {
+        rule_arn: row.rule.clone(),
+    });
     let certificate = std::mem::take(&mut row.certificate);
     let own = std::mem::take(&mut row.owns_certificate).then_some(certificate);
     ingress::release(steps, &row.listener, &row.host, own);

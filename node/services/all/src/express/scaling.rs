@@ -2,25 +2,26 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ServiceKey;
-use quorate_responses::autoscaling;
-use serde_json::{Value, json};
+use quorate_operations as api;
 
 use super::row::{Express, id};
 use crate::steps::Steps;
 
 const POLICY: &str = "express";
 
-pub(super) fn request(key: &ServiceKey, mut more: Value) -> Value {
-    (
-        more["ServiceNamespace"],
-        more["ScalableDimension"],
-        more["ResourceId"],
-    ) = (
-        "ecs".into(),
-        "ecs:service:DesiredCount".into(),
-        format!("service/{}", id(key)).into(),
-    );
-    more
+const NAMESPACE: &str = "ecs";
+const DIMENSION: &str = "ecs:service:DesiredCount";
+
+fn resource_id(key: &ServiceKey) -> String {
+    format!("service/{}", id(key))
+}
+
+pub(super) fn remove(steps: &mut Steps<'_>, key: &ServiceKey) {
+    steps.remove(&api::autoscaling::DeregisterScalableTarget {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: resource_id(key),
+    });
 }
 
 /// A fixed count needs no policy.
@@ -30,25 +31,23 @@ pub(super) fn ensure(
     row: &mut Express,
     group: &str,
 ) -> Result<(), Exception> {
-    let (scaling, body) = (
-        &row.scaling,
-        request(
-            key,
-            json!({"MinCapacity": row.scaling.min_task_count, "MaxCapacity": row.scaling.max_task_count}),
-        ),
-    );
-    row.scalable_target = steps
-        .call::<autoscaling::RegisterScalableTargetResponse>(
-            "application-autoscaling:RegisterScalableTarget",
-            body,
-        )?
-        .scalable_target_arn;
+    let scaling = &row.scaling;
+    let target = api::autoscaling::RegisterScalableTarget {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: resource_id(key),
+        min_capacity: Some(scaling.min_task_count),
+        max_capacity: Some(scaling.max_task_count),
+    };
+    row.scalable_target = steps.call(&target)?.scalable_target_arn;
     if scaling.min_task_count == scaling.max_task_count {
         row.policy.clear();
-        steps.remove(
-            "application-autoscaling:DeleteScalingPolicy",
-            request(key, json!({"PolicyName": POLICY})),
-        );
+        steps.remove(&api::autoscaling::DeleteScalingPolicy {
+            service_namespace: NAMESPACE.to_owned(),
+            scalable_dimension: DIMENSION.to_owned(),
+            resource_id: resource_id(key),
+            policy_name: POLICY.to_owned(),
+        });
         return Ok(());
     }
     let label = row
@@ -58,16 +57,22 @@ pub(super) fn ensure(
         .zip(group.rsplit_once(':'))
         .filter(|_| scaling.metric().starts_with("ALB"))
         .map(|(balancer, group)| format!("{}/{}", balancer.1, group.1));
-    let tracking = json!({"TargetValue": scaling.auto_scaling_target_value, "PredefinedMetricSpecification": {"PredefinedMetricType": scaling.metric(), "ResourceLabel": label}});
-    let body = request(
-        key,
-        json!({"PolicyName": POLICY, "PolicyType": "TargetTrackingScaling", "TargetTrackingScalingPolicyConfiguration": tracking}),
-    );
-    row.policy = steps
-        .call::<autoscaling::PutScalingPolicyResponse>(
-            "application-autoscaling:PutScalingPolicy",
-            body,
-        )?
-        .policy_arn;
+    let tracking = api::autoscaling::TargetTrackingScalingPolicyConfiguration {
+        target_value: scaling.auto_scaling_target_value as f64,
+        predefined_metric_specification: api::autoscaling::PredefinedMetricSpecification {
+            predefined_metric_type: scaling.metric().to_owned(),
+            resource_label: label.unwrap_or_default(),
+        },
+        ..Default::default()
+    };
+    let policy = api::autoscaling::PutScalingPolicy {
+        service_namespace: NAMESPACE.to_owned(),
+        scalable_dimension: DIMENSION.to_owned(),
+        resource_id: resource_id(key),
+        policy_name: POLICY.to_owned(),
+        policy_type: "TargetTrackingScaling".into(),
+        target_tracking_scaling_policy_configuration: Some(tracking),
+    };
+    row.policy = steps.call(&policy)?.policy_arn;
     Ok(())
 }

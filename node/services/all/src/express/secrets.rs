@@ -3,9 +3,9 @@
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ServiceKey;
 use quorate_core::table::{RowKey, SECRET};
+use quorate_operations as api;
 use quorate_services_base::context::Intent;
 use quorate_services_base::ownership;
-use serde_json::json;
 
 use crate::steps::Steps;
 
@@ -41,10 +41,10 @@ pub(super) fn assign(steps: &mut Steps<'_>, service: &ServiceKey) -> Result<(), 
 pub(super) fn remove(steps: &mut Steps<'_>, service: &ServiceKey) {
     for key in of(steps, service) {
         if ownership::of_row(&steps.state, &key).as_ref() == Some(&service.cluster) {
-            steps.remove(
-                "secretsmanager:DeleteSecret",
-                json!({"SecretId": key.id, "ForceDeleteWithoutRecovery": true}),
-            );
+            steps.remove(&api::secrets::DeleteSecret {
+                secret_id: key.id,
+                force_delete_without_recovery: true,
+            });
         }
     }
 }

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use quorate_core::ids::ServiceName;
 use quorate_resources::fault::{Fault, Traffic};
+use quorate_resources::span::Span;
 
 use super::rows::{Action, Texts};
 
@@ -283,10 +284,7 @@ impl Parameters {
         let Some(text) = self.0.get(DURATION.0) else {
             return Ok(0);
         };
-        let parsed = text
-            .parse::<jiff::SignedDuration>()
-            .ok()
-            .and_then(|it| it.as_millis().try_into().ok());
+        let parsed = text.parse().ok().map(Span::as_millis);
         parsed
             .filter(|ms| (1000..=DURATION_MAX_MS).contains(ms))
             .ok_or_else(|| {

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_core::Millis;
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeExperiments;
 use quorate_services_base::context::Context;
 use quorate_services_base::json::name;
 use quorate_services_base::records::{Changes, Record};
@@ -318,17 +319,10 @@ pub(super) fn list_targets(
     page(paging, "resolvedTargets", all.collect())
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct DescribeRequest {
-    cluster: Option<String>,
-    id: Option<String>,
-}
-
 /// DescribeExperiments, a Quorate extension. It shows a team the experiments on its cluster, without any permission for FIS.
 pub(crate) fn describe(
     cx: &Context<'_>,
-    request: DescribeRequest,
+    request: DescribeExperiments,
 ) -> Result<admin::ExperimentList, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let mut all = Vec::from_iter(Record::<Experiment>::list(

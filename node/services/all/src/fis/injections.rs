@@ -99,7 +99,9 @@ pub fn exchange(
         orders.push(FaultOrder {
             id,
             task_id: before.task.to_string(),
-            fault_json: serde_json::json!(before.fault).to_string(),
+            fault_json: serde_json::to_value(&before.fault)
+                .unwrap_or_default()
+                .to_string(),
             duration_ms: before.duration_ms,
             is_started: before.is_started,
             // A paused task could not handle its stop signal.

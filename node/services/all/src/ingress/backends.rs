@@ -3,16 +3,15 @@
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
+use quorate_operations as api;
+use quorate_operations::project::Proxying;
 use quorate_resources::ec2::{DEFAULT_GROUP, Peer, SecurityGroup, SecurityGroupRule, Vpc};
 use quorate_resources::elbv2::{
     IDLE_TIMEOUT_ATTRIBUTE, IMPLICIT_MATCHER, REVERSE_PROXY_ATTRIBUTE, TRUSTED_PROXIES_ATTRIBUTE,
     TargetGroup, TargetType,
 };
-use quorate_responses::project::Proxying;
-use quorate_responses::{ec2, elbv2};
 use quorate_services_base::ownership;
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
 
 use super::listeners::{self, Balancer};
 use super::{Address, Route, by_arn, claims, in_use, shared, unique_name};
@@ -56,12 +55,30 @@ pub(crate) fn expose(
 }
 
 /// The input of CreateTargetGroup, without the name. A lenient health check accepts any status below 500.
-pub(crate) fn group_settings(is_awsvpc: bool, port: u16, path: &str, is_lenient: bool) -> Value {
-    json!({
-        "Protocol": "HTTP", "Port": port, "TargetType": target_type(is_awsvpc),
-        "HealthCheckPath": path, "Matcher": {"HttpCode": if is_lenient { IMPLICIT_MATCHER } else { "200-399" }},
-        "HealthCheckIntervalSeconds": HEALTH_INTERVAL_S, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": HEALTH_RETRIES,
-    })
+pub(crate) fn group_settings(
+    is_awsvpc: bool,
+    port: u16,
+    path: &str,
+    is_lenient: bool,
+) -> api::elbv2::CreateTargetGroup {
+    api::elbv2::CreateTargetGroup {
+        protocol: "HTTP".into(),
+        port: Some(port.into()),
+        target_type: target_type(is_awsvpc).to_string(),
+        health_check_path: path.to_owned(),
+        matcher: Some(api::elbv2::Matcher {
+            http_code: (if is_lenient {
+                IMPLICIT_MATCHER
+            } else {
+                "200-399"
+            })
+            .to_owned(),
+        }),
+        health_check_interval_seconds: Some(HEALTH_INTERVAL_S.into()),
+        healthy_threshold_count: Some(2),
+        unhealthy_threshold_count: Some(HEALTH_RETRIES.into()),
+        ..Default::default()
+    }
 }
 
 /// Makes the balancer forward to a target group as Traefik would, with these settings.
@@ -90,8 +107,14 @@ pub(crate) fn set_proxying(
         group.unhealthy_threshold_count,
     ) != (interval_s.into(), timeout_s.into(), retries)
     {
-        let body = json!({"TargetGroupArn": arn, "HealthCheckIntervalSeconds": interval_s, "HealthCheckTimeoutSeconds": timeout_s, "UnhealthyThresholdCount": retries});
-        steps.write("elasticloadbalancing:ModifyTargetGroup", body)?;
+        let body = api::elbv2::ModifyTargetGroup {
+            target_group_arn: arn.to_owned(),
+            health_check_interval_seconds: Some(interval_s.into()),
+            health_check_timeout_seconds: Some(timeout_s.into()),
+            unhealthy_threshold_count: Some(retries.into()),
+            ..Default::default()
+        };
+        steps.write(&body)?;
     }
     let attributes = [
         (REVERSE_PROXY_ATTRIBUTE, "true".to_owned()),
@@ -107,6 +130,19 @@ pub(crate) fn set_proxying(
     set_attributes(steps, &group, &attributes).map(drop)
 }
 
+/// Creates a target group, and returns its ARN.
+pub(crate) fn create_group(
+    steps: &mut Steps<'_>,
+    request: &api::elbv2::CreateTargetGroup,
+) -> Result<String, Exception> {
+    Ok(steps
+        .call(request)?
+        .target_groups
+        .pop()
+        .unwrap_or_default()
+        .target_group_arn)
+}
+
 /// Sets the attributes of a target group that have other values, and returns whether there were any.
 pub(crate) fn set_attributes(
     steps: &mut Steps<'_>,
@@ -116,14 +152,20 @@ pub(crate) fn set_attributes(
     let changed = attributes
         .iter()
         .filter(|(name, value)| group.attributes.text(name) != value);
-    let changed = Vec::from_iter(changed.map(|(name, value)| json!({"Key": name, "Value": value})));
+    let changed = Vec::from_iter(
+        changed.map(|(name, value)| api::elbv2::TargetGroupAttribute {
+            key: (*name).to_owned(),
+            value: Some(value.clone()),
+        }),
+    );
     if changed.is_empty() {
         return Ok(false);
     }
-    let body = json!({"TargetGroupArn": group.target_group_arn, "Attributes": changed});
-    steps
-        .write("elasticloadbalancing:ModifyTargetGroupAttributes", body)
-        .map(|()| true)
+    let body = api::elbv2::ModifyTargetGroupAttributes {
+        target_group_arn: group.target_group_arn.clone(),
+        attributes: changed,
+    };
+    steps.write(&body).map(|()| true)
 }
 
 fn target_type(is_awsvpc: bool) -> TargetType {
@@ -210,15 +252,8 @@ impl Backend<'_> {
         );
         let Some(found) = Record::<TargetGroup>::list(&steps.state, &format!("{name}/")).last()
         else {
-            body["Name"] = name.into();
-            let mut created: elbv2::DescribeTargetGroupsOutput =
-                steps.call("elasticloadbalancing:CreateTargetGroup", body)?;
-            return Ok(created
-                .target_groups
-                .pop()
-                .unwrap_or_default()
-                .value
-                .target_group_arn);
+            name.clone_into(&mut body.name);
+            return create_group(steps, &body);
         };
         if !self.may_use(steps, &found) {
             return Err(in_use(format!(
@@ -228,9 +263,18 @@ impl Backend<'_> {
         let group = found.data;
         let codes = group.matcher.and_then(|it| it.http_code);
         let is_current = group.health_check_path.as_deref() == self.health_path
-            && codes.as_deref() == body["Matcher"]["HttpCode"].as_str();
+            && codes.as_deref()
+                == body
+                    .matcher
+                    .as_ref()
+                    .map(|matcher| matcher.http_code.as_str());
         if self.health_path.is_some() && !is_current {
-            steps.write("elasticloadbalancing:ModifyTargetGroup", json!({"TargetGroupArn": group.target_group_arn, "HealthCheckPath": self.health_path, "Matcher": body["Matcher"]}))?;
+            steps.write(&api::elbv2::ModifyTargetGroup {
+                target_group_arn: group.target_group_arn.clone(),
+                health_check_path: self.health_path.unwrap_or_default().to_owned(),
+                matcher: body.matcher.clone(),
+                ..Default::default()
+            })?;
         }
         Ok(group.target_group_arn)
     }
@@ -273,11 +317,20 @@ impl Backend<'_> {
                 .eq([&self.service.cluster]);
         let manages_network = steps.manages_network;
         steps.manages_network &= is_own;
-        let rule = json!({"IpProtocol": "tcp", "FromPort": port, "ToPort": port, "UserIdGroupPairs": [{"GroupId": source}]});
-        let result = steps.write(
-            "ec2:AuthorizeSecurityGroupIngress",
-            json!({"GroupId": group.id(), "IpPermissions": [rule]}),
-        );
+        let rule = api::ec2::IpPermission {
+            ip_protocol: "tcp".into(),
+            from_port: Some(port.into()),
+            to_port: Some(port.into()),
+            user_id_group_pairs: vec![api::ec2::UserIdGroupPair {
+                group_id: source,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let result = steps.write(&api::ec2::AuthorizeSecurityGroupIngress {
+            group_id: group.id().to_owned(),
+            ip_permissions: vec![rule],
+        });
         steps.manages_network = manages_network;
         result
     }
@@ -343,27 +396,40 @@ pub(crate) fn balancer_group(
                 |peer| matches!(peer, Peer::CidrIpv4(range) if range.prefix_len() == 0),
             )
         });
-        let body = json!({"GroupName": BALANCER_GROUP, "VpcId": vpc, "Description": "The balancer of quorate service expose"});
+        let body = api::ec2::CreateSecurityGroup {
+            group_name: BALANCER_GROUP.to_owned(),
+            vpc_id: vpc,
+            description: "The balancer of quorate service expose".into(),
+            ..Default::default()
+        };
         let id = match found {
             Some(found) => found.data.group_id,
-            None => {
-                steps
-                    .call::<ec2::CreateSecurityGroupResult>("ec2:CreateSecurityGroup", body)?
-                    .group_id
-            }
+            None => steps.call(&body)?.group_id,
         };
         // A load balancer without security groups accepts everyone, so its first group does too. Existing groups are not widened,
         // because they may have been narrowed on purpose.
         if attached.is_empty() && !is_open {
-            let rule = json!({"IpProtocol": "tcp", "FromPort": 0, "ToPort": 65535, "IpRanges": [{"CidrIp": "0.0.0.0/0"}]});
-            steps.write(
-                "ec2:AuthorizeSecurityGroupIngress",
-                json!({"GroupId": id, "IpPermissions": [rule]}),
-            )?;
+            let rule = api::ec2::IpPermission {
+                ip_protocol: "tcp".into(),
+                from_port: Some(0),
+                to_port: Some(65535),
+                ip_ranges: vec![api::ec2::IpRange {
+                    cidr_ip: "0.0.0.0/0".into(),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            steps.write(&api::ec2::AuthorizeSecurityGroupIngress {
+                group_id: id.clone(),
+                ip_permissions: vec![rule],
+            })?;
         }
         if !attached.contains(&id) {
             attached.push(id.clone());
-            steps.write("elasticloadbalancing:SetSecurityGroups", json!({"LoadBalancerArn": balancer.data.load_balancer_arn, "SecurityGroups": attached}))?;
+            steps.write(&api::elbv2::SetSecurityGroups {
+                load_balancer_arn: balancer.data.load_balancer_arn.clone(),
+                security_groups: attached.clone(),
+            })?;
         }
         Ok(id)
     })

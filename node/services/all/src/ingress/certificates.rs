@@ -2,12 +2,11 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::{Millis, State};
+use quorate_operations as api;
 use quorate_resources::elbv2::Listener;
-use quorate_responses::acm;
 use quorate_services_base::records::Record;
 use quorate_services_network::acm::rows::{Certificate, Source};
 use quorate_services_network::elbv2::settings::Settings;
-use serde_json::json;
 
 use super::address::HTTP_PORT;
 use super::listeners::{self, Balancer};
@@ -92,10 +91,9 @@ pub(super) fn ensure(
         });
     }
     let request = |steps: &mut Steps<'_>, name: &str| {
-        steps.call::<acm::RequestCertificateResponse>(
-            "acm:RequestCertificate",
-            json!({"DomainName": name}),
-        )
+        steps.call(&api::acm::RequestCertificate {
+            domain_name: name.to_owned(),
+        })
     };
     let is_own = has_acme || parent(host) != balancer.data.dns_name;
     let requested = if is_own {
@@ -131,15 +129,22 @@ pub(super) fn remove(steps: &mut Steps<'_>, listener: &str, arn: &str) {
                 .iter()
                 .find(|it| it.certificate_arn != arn)
         {
-            steps.remove(
-                "elasticloadbalancing:ModifyListener",
-                json!({"ListenerArn": listener, "Certificates": [next]}),
-            );
+            steps.remove(&api::elbv2::ModifyListener {
+                listener_arn: listener.to_owned(),
+                certificates: vec![api::elbv2::Certificate {
+                    certificate_arn: next.certificate_arn.clone(),
+                }],
+                ..Default::default()
+            });
         }
-        steps.remove(
-            "elasticloadbalancing:RemoveListenerCertificates",
-            json!({"ListenerArn": listener, "Certificates": [{"CertificateArn": arn}]}),
-        );
+        steps.remove(&api::elbv2::RemoveListenerCertificates {
+            listener_arn: listener.to_owned(),
+            certificates: vec![api::elbv2::Certificate {
+                certificate_arn: arn.to_owned(),
+            }],
+        });
     }
-    steps.remove("acm:DeleteCertificate", json!({"CertificateArn": arn}));
+    steps.remove(&api::acm::DeleteCertificate {
+        certificate_arn: arn.to_owned(),
+    });
 }

@@ -2,11 +2,11 @@
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::State;
+use quorate_operations as api;
 use quorate_resources::elbv2::{
     ActionKind, Listener, LoadBalancer, NOT_EXPOSED, Rule, SHARED_BALANCER, Scheme,
 };
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
 
 use super::address::{Address, HTTP_PORT};
 use super::certificates::{self, Chosen};
@@ -29,10 +29,12 @@ pub(crate) fn balancer(steps: &mut Steps<'_>, is_private: bool) -> Result<Balanc
         (SHARED_BALANCER.to_owned(), Scheme::InternetFacing)
     };
     if balancer_named(&steps.state, &name).is_none() {
-        let body = json!({"Name": name, "Scheme": scheme});
-        shared(steps, |it| {
-            it.write("elasticloadbalancing:CreateLoadBalancer", body)
-        })?;
+        let body = api::elbv2::CreateLoadBalancer {
+            name: name.clone(),
+            scheme: scheme.to_string(),
+            ..Default::default()
+        };
+        shared(steps, |it| it.write(&body))?;
     }
     let balancer =
         balancer_named(&steps.state, &name).ok_or_else(|| unreadable("load balancer"))?;
@@ -49,8 +51,15 @@ pub(super) fn on_port(state: &State, balancer: &Balancer, port: u16) -> Option<R
 }
 
 /// The default actions of a new listener.
-pub(super) fn not_found() -> Value {
-    json!([{"Type": "fixed-response", "FixedResponseConfig": {"StatusCode": "404", "MessageBody": NOT_EXPOSED}}])
+pub(super) fn not_found() -> Vec<api::elbv2::Action> {
+    vec![api::elbv2::Action {
+        r#type: "fixed-response".into(),
+        fixed_response_config: api::elbv2::FixedResponseActionConfig {
+            status_code: "404".into(),
+            message_body: NOT_EXPOSED.to_owned(),
+        },
+        ..Default::default()
+    }]
 }
 
 /// Finds or creates the listener and the certificate for an address.
@@ -88,13 +97,19 @@ pub(super) fn ensure(
     } else {
         "HTTP"
     };
-    let certificates = Vec::from_iter(certificate.map(|arn| json!({"CertificateArn": arn})));
+    let certificates = Vec::from_iter(certificate.map(|arn| api::elbv2::Certificate {
+        certificate_arn: arn.to_owned(),
+    }));
     let Some(found) = on_port(&steps.state, balancer, port) else {
-        let body = json!({"LoadBalancerArn": balancer.data.load_balancer_arn, "Port": port, "Protocol": protocol, "Certificates": certificates, "DefaultActions": not_found()});
-        shared(steps, |it| {
-            it.write("elasticloadbalancing:CreateListener", body)
-        })
-        .map_err(|why| match why.kind() {
+        let body = api::elbv2::CreateListener {
+            load_balancer_arn: balancer.data.load_balancer_arn.clone(),
+            port: Some(port.into()),
+            protocol: protocol.to_owned(),
+            certificates,
+            default_actions: not_found(),
+            ..Default::default()
+        };
+        shared(steps, |it| it.write(&body)).map_err(|why| match why.kind() {
             Kind::AccessDenied => why,
             _ => in_use(why.message()),
         })?;
@@ -112,10 +127,10 @@ pub(super) fn ensure(
         .iter()
         .chain(&found.data.more_certificates);
     if certificate.is_some_and(|arn| attached.all(|it| it.certificate_arn != arn)) {
-        steps.write(
-            "elasticloadbalancing:AddListenerCertificates",
-            json!({"ListenerArn": found.data.listener_arn, "Certificates": certificates}),
-        )?;
+        steps.write(&api::elbv2::AddListenerCertificates {
+            listener_arn: found.data.listener_arn.clone(),
+            certificates,
+        })?;
     }
     Ok(found)
 }
@@ -134,9 +149,8 @@ pub(super) fn remove_if_unused(steps: &mut Steps<'_>, arn: &str) {
     let answers_challenges =
         listener.data.port == HTTP_PORT && certificates::has_acme(&steps.state);
     if has_no_default && !has_rules && !answers_challenges {
-        steps.remove(
-            "elasticloadbalancing:DeleteListener",
-            json!({"ListenerArn": arn}),
-        );
+        steps.remove(&api::elbv2::DeleteListener {
+            listener_arn: arn.to_owned(),
+        });
     }
 }

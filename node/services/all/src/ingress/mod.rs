@@ -19,14 +19,14 @@ mod status;
 use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::balancing::rows;
-use quorate_responses::project::ADDRESS_IN_USE;
+use quorate_operations::project::ADDRESS_IN_USE;
 use quorate_services_base::records::{Record, Resource};
 use quorate_services_base::request::error;
 
 pub(crate) use self::address::{Address, label, unique_name};
 pub(crate) use self::backends::balancer_group;
 pub(crate) use self::backends::{
-    Backend, expose, group_settings, groups_named_for, set_attributes, set_proxying,
+    Backend, create_group, expose, group_settings, groups_named_for, set_attributes, set_proxying,
 };
 pub(crate) use self::claims::{HostName, check_new_port};
 pub(crate) use self::listeners::{balancer, listen};

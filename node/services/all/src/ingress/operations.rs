@@ -3,18 +3,18 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::documents::{Document, NetworkMode, Protocol};
-use quorate_core::state::{Service, ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, Service, ServiceStatus};
 use quorate_core::{Command, State};
+use quorate_operations::admin::DescribeServiceRoute;
+use quorate_operations::{admin, ecs};
 use quorate_resources::ec2::{DEFAULT_GROUP, SecurityGroup};
 use quorate_resources::elbv2::SHARED_BALANCER;
-use quorate_responses::{admin, ecs};
 use quorate_services_base::access::Need;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::error;
 use quorate_services_ecs::ecs::{clusters, services};
-use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde::Serialize;
 
 use super::{Address, Backend, by_arn, listeners, status, urls_of};
 use crate::express::Express;
@@ -81,7 +81,7 @@ pub(crate) fn finish(steps: Steps<'_>, response: &impl Serialize) -> Intent {
 
 /// The container that maps the wanted TCP port, or else the first TCP port.
 fn container_port(
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     wanted: Option<u16>,
 ) -> Result<(&str, u16), Exception> {
     let found = definition.spec.containers.iter().find_map(|container| {
@@ -118,6 +118,11 @@ fn security_groups(state: &State, network: ecs::AwsVpcConfiguration) -> Vec<Stri
     }
 }
 
+fn is_rolling(service: &ecs::Service) -> bool {
+    let strategy = &*service.deployment_configuration.strategy;
+    matches!(strategy, "" | "ROLLING") && service.deployment_controller.r#type == "ECS"
+}
+
 /// Handles ExposeService.
 pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let request: admin::ExposeRequest = input.read()?;
@@ -129,16 +134,15 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     let service = active(cx, request.cluster.as_deref(), &request.service)?;
     let key = &service.key;
     let mut steps = Steps::new(cx, &key.cluster);
-    let mut described: ecs::DescribeServicesResponse = steps.call(
-        "ecs:DescribeServices",
-        json!({"cluster": key.cluster, "services": [key.name]}),
-    )?;
-    let described = described.services.pop().unwrap_or_default().value;
-    let is_rolling = matches!(
-        &*described.deployment_configuration.strategy,
-        "" | "ROLLING"
-    ) && described.deployment_controller.r#type == "ECS";
-    let definition = service.primary().and_then(|it| cx.state.definition(&it.definition)).filter(|_| is_rolling).ok_or_else(|| {
+    let describe = ecs::DescribeServices::one(key.cluster.as_str(), key.name.as_str());
+    let described = steps
+        .call(&describe)?
+        .services
+        .pop()
+        .unwrap_or_default()
+        .value;
+
+    let definition = service.primary().and_then(|it| cx.state.definition(&it.definition)).filter(|_| is_rolling(&described)).ok_or_else(|| {
         usage("Only a service with rolling deployments can be exposed this way. Set its loadBalancers yourself: see docs/reference/load-balancing.md.")
     })?;
     let (container, container_port) = container_port(definition, request.container_port)?;
@@ -168,12 +172,19 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
         if definition.features().profile.is_some() {
             super::set_proxying(&mut steps, &group, &Default::default())?;
         }
-        let mut all = Vec::from_iter(described.load_balancers.iter().map(|it| it.json.clone()));
-        all.push(json!({"targetGroupArn": group, "containerName": container, "containerPort": container_port}));
-        steps.write(
-            "ecs:UpdateService",
-            json!({"cluster": key.cluster, "service": key.name, "loadBalancers": all}),
-        )?;
+        let mut all = Vec::from_iter(described.load_balancers.iter().map(|it| it.value.clone()));
+        all.push(ecs::LoadBalancer {
+            target_group_arn: group.clone(),
+            container_name: container.to_owned(),
+            container_port: Some(container_port.into()),
+            ..Default::default()
+        });
+        steps.write(&ecs::UpdateService {
+            cluster: key.cluster.to_string(),
+            service: key.name.to_string(),
+            load_balancers: Some(all),
+            ..Default::default()
+        })?;
     }
     let balancer = listeners::balancer(&mut steps, false)?.data;
     let response = admin::Exposed {
@@ -186,19 +197,10 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
     Ok(finish(steps, &response))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct RouteRequest {
-    cluster: Option<String>,
-    service: String,
-    #[serde(default)]
-    url: String,
-}
-
 /// Handles DescribeServiceRoute. It describes only a URL that leads to the service.
 pub(crate) fn describe(
     cx: &Context<'_>,
-    request: RouteRequest,
+    request: DescribeServiceRoute,
 ) -> Result<admin::ServiceRoute, Exception> {
     let service = active(cx, request.cluster.as_deref(), &request.service)?;
     if request.url.is_empty() {

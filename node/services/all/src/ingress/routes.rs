@@ -6,12 +6,11 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::balancing::rows;
 use quorate_core::ids::ServiceKey;
+use quorate_operations as api;
 use quorate_resources::elbv2::{
     Action, ActionKind, Condition, Listener, Rule, SHARED_BALANCER, forwarded,
 };
-use quorate_responses::elbv2;
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
 
 use super::address::{Address, HTTP_PORT, HTTPS_PORT, covers};
 use super::certificates::{self, Chosen};
@@ -68,14 +67,30 @@ impl Route<'_> {
         })
     }
 
-    fn actions(&self) -> Value {
-        match self.alternate {
-            None => json!([{"Type": "forward", "TargetGroupArn": self.group}]),
-            Some(idle) => {
-                let groups = json!([{"TargetGroupArn": self.group, "Weight": 100}, {"TargetGroupArn": idle, "Weight": 0}]);
-                json!([{"Type": "forward", "ForwardConfig": {"TargetGroups": groups}}])
-            }
-        }
+    fn actions(&self) -> Vec<api::elbv2::Action> {
+        vec![match self.alternate {
+            None => api::elbv2::Action {
+                r#type: "forward".into(),
+                target_group_arn: self.group.to_owned(),
+                ..Default::default()
+            },
+            Some(idle) => api::elbv2::Action {
+                r#type: "forward".into(),
+                forward_config: api::elbv2::ForwardActionConfig {
+                    target_groups: vec![
+                        api::elbv2::TargetGroupTuple {
+                            target_group_arn: self.group.to_owned(),
+                            weight: Some(100),
+                        },
+                        api::elbv2::TargetGroupTuple {
+                            target_group_arn: idle.to_owned(),
+                            weight: Some(0),
+                        },
+                    ],
+                },
+                ..Default::default()
+            },
+        }]
     }
 
     /// Creates or changes the rule, and returns its ARN.
@@ -118,8 +133,15 @@ impl Route<'_> {
             .all(|it| matches!(it.kind, ActionKind::FixedResponse { .. }));
         match own {
             _ if forwards_to(actions, self.group) => {}
-            Some(rule) if is_replaced => steps.write("elasticloadbalancing:ModifyRule", json!({"RuleArn": rule.rule_arn, "Actions": self.actions()}))?,
-            None if is_replaced || is_fixed => steps.write("elasticloadbalancing:ModifyListener", json!({"ListenerArn": listener.data.listener_arn, "DefaultActions": self.actions()}))?,
+            Some(rule) if is_replaced => steps.write(&api::elbv2::ModifyRule {
+                rule_arn: rule.rule_arn.clone(),
+                actions: self.actions(),
+            })?,
+            None if is_replaced || is_fixed => steps.write(&api::elbv2::ModifyListener {
+                listener_arn: listener.data.listener_arn.clone(),
+                default_actions: self.actions(),
+                ..Default::default()
+            })?,
             _ => return Err(taken()),
         }
         Ok(own.map(|it| it.rule_arn.clone()).unwrap_or_default())
@@ -148,8 +170,17 @@ impl Route<'_> {
     }
 }
 
-fn redirect() -> Value {
-    json!([{"Type": "redirect", "RedirectConfig": {"Protocol": "HTTPS", "Port": "443", "StatusCode": "HTTP_301"}}])
+fn redirect() -> Vec<api::elbv2::Action> {
+    vec![api::elbv2::Action {
+        r#type: "redirect".into(),
+        redirect_config: api::elbv2::RedirectActionConfig {
+            protocol: "HTTPS".into(),
+            port: "443".into(),
+            status_code: "HTTP_301".into(),
+            ..Default::default()
+        },
+        ..Default::default()
+    }]
 }
 
 /// Whether the rule is the redirect that this module creates for `host`.
@@ -166,10 +197,9 @@ fn remove_redirect(steps: &mut Steps<'_>, listener: &Record<Listener>, host: &st
         .into_iter()
         .find(|it| is_redirect(it, host));
     if let Some(rule) = &found {
-        steps.remove(
-            "elasticloadbalancing:DeleteRule",
-            json!({"RuleArn": rule.rule_arn}),
-        );
+        steps.remove(&api::elbv2::DeleteRule {
+            rule_arn: rule.rule_arn.clone(),
+        });
     }
     found.is_some()
 }
@@ -220,7 +250,7 @@ fn create_rule(
     steps: &mut Steps<'_>,
     listener: &Record<Listener>,
     host: &str,
-    actions: &Value,
+    actions: &[api::elbv2::Action],
 ) -> Result<String, Exception> {
     let rules = rules_of(&steps.state, listener);
     let comes_later = |rule: &Rule| {
@@ -237,19 +267,27 @@ fn create_rule(
         .iter()
         .zip(own..)
         .take_while(|(rule, place)| priority(rule) == *place);
-    let moved = Vec::from_iter(
-        adjacent.map(|(rule, place)| json!({"RuleArn": rule.rule_arn, "Priority": place + 1})),
-    );
+    let moved = Vec::from_iter(adjacent.map(|(rule, place)| api::elbv2::RulePriorityPair {
+        rule_arn: rule.rule_arn.clone(),
+        priority: Some((place + 1).into()),
+    }));
     if !moved.is_empty() {
-        steps.write(
-            "elasticloadbalancing:SetRulePriorities",
-            json!({"RulePriorities": moved}),
-        )?;
+        steps.write(&api::elbv2::SetRulePriorities {
+            rule_priorities: moved,
+        })?;
     }
-    let body = json!({"ListenerArn": listener.data.listener_arn, "Priority": own, "Conditions": [{"Field": "host-header", "Values": [host]}], "Actions": actions});
-    let mut created: elbv2::DescribeRulesOutput =
-        steps.call("elasticloadbalancing:CreateRule", body)?;
-    Ok(created.rules.pop().unwrap_or_default().value.rule_arn)
+    let body = api::elbv2::CreateRule {
+        listener_arn: listener.data.listener_arn.clone(),
+        priority: own.into(),
+        conditions: vec![api::elbv2::RuleCondition {
+            field: "host-header".into(),
+            values: vec![host.to_owned()],
+            ..Default::default()
+        }],
+        actions: actions.to_vec(),
+    };
+    let mut created = steps.call(&body)?;
+    Ok(created.rules.pop().unwrap_or_default().rule_arn)
 }
 
 /// The addresses at which a balancer forwards to a group.
@@ -315,20 +353,23 @@ pub(crate) fn remove_route(steps: &mut Steps<'_>, group_arn: &str, url: &str) {
                 .iter()
                 .any(|rule| is_only_for(rule, host))
         }) {
-            steps.remove(
-                "elasticloadbalancing:ModifyRule",
-                json!({"RuleArn": rule.rule_arn, "Actions": redirect()}),
-            );
+            steps.remove(&api::elbv2::ModifyRule {
+                rule_arn: rule.rule_arn.clone(),
+                actions: redirect(),
+            });
         } else {
-            steps.remove(
-                "elasticloadbalancing:DeleteRule",
-                json!({"RuleArn": rule.rule_arn}),
-            );
+            steps.remove(&api::elbv2::DeleteRule {
+                rule_arn: rule.rule_arn.clone(),
+            });
         }
     } else if *host == balancer.data.dns_name
         && forwards_to(&listener.data.default_actions, group_arn)
     {
-        steps.remove("elasticloadbalancing:ModifyListener", json!({"ListenerArn": listener.data.listener_arn, "DefaultActions": listeners::not_found()}));
+        steps.remove(&api::elbv2::ModifyListener {
+            listener_arn: listener.data.listener_arn.clone(),
+            default_actions: listeners::not_found(),
+            ..Default::default()
+        });
     } else {
         return;
     }

@@ -4,11 +4,10 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::network::ADDRESS_ATTRIBUTE;
 use quorate_core::state::Instance;
+use quorate_operations::{admin, elbv2};
 use quorate_resources::elbv2::SHARED_BALANCER;
-use quorate_responses::{admin, elbv2};
 use quorate_services_base::context::Context;
 use quorate_services_network::acm::rows::Certificate;
-use serde_json::json;
 
 use super::listeners::{self, Balancer};
 use super::{Address, certificates};
@@ -101,10 +100,10 @@ pub(super) fn describe(
     let name = &balancer.data.load_balancer_name;
     let mut targets = Vec::new();
     for group in groups {
-        let health: elbv2::DescribeTargetHealthOutput = steps.call(
-            "elasticloadbalancing:DescribeTargetHealth",
-            json!({"TargetGroupArn": group}),
-        )?;
+        let health: elbv2::DescribeTargetHealthOutput =
+            steps.call(&elbv2::DescribeTargetHealth {
+                target_group_arn: group.clone(),
+            })?;
         targets.extend(
             health
                 .target_health_descriptions

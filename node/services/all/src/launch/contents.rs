@@ -8,7 +8,7 @@ use quorate_aws::arn;
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::privileges::role_key;
 use quorate_core::monitoring::LOG_GROUP;
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use quorate_core::table::RowKey;
 use quorate_services_base::access::Need;
 use quorate_services_base::context::Context;
@@ -22,7 +22,7 @@ use quorate_services_images::ecr::access::{
 
 use super::Launch;
 
-fn secrets_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
+fn secrets_of(cx: &Context<'_>, definition: &RegisteredDefinition) -> Vec<Need> {
     let containers = definition.features().containers.iter();
     containers
         .flat_map(|it| &it.secrets)
@@ -30,7 +30,7 @@ fn secrets_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
         .collect()
 }
 
-fn images_of(cx: &Context<'_>, definition: &TaskDefinition) -> Vec<Need> {
+fn images_of(cx: &Context<'_>, definition: &RegisteredDefinition) -> Vec<Need> {
     definition
         .spec
         .images()
@@ -44,7 +44,7 @@ impl Launch<'_> {
         &self,
         cx: &Context<'_>,
         needs: &mut Vec<Need>,
-        used_by: fn(&Context<'_>, &TaskDefinition) -> Vec<Need>,
+        used_by: fn(&Context<'_>, &RegisteredDefinition) -> Vec<Need>,
     ) {
         let Some(role) = self.execution_role(cx) else {
             return;

@@ -10,17 +10,17 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::Command;
 use quorate_core::command::{NewDeployment, Tagged};
-use quorate_core::documents::definition::features::is_set;
 use quorate_core::documents::definition::privileges::{Roles, role_key};
 use quorate_core::documents::{NetworkMode, PauseHook, ServiceSpec};
 use quorate_core::ids::{ClusterName, DefinitionId, ProviderName, ServiceKey};
 use quorate_core::network::NetworkRequest;
 use quorate_core::placement::Pool;
-use quorate_core::state::{Instance, InstanceStatus, TaskDefinition};
+use quorate_core::state::{Instance, InstanceStatus, RegisteredDefinition};
+use quorate_resources::reason::ErrorReason;
+use quorate_resources::task_definition::FirelensConfiguration;
 use quorate_services_base::access::{Author, Need, Subject, check, check_all, values_at};
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::identity::rows::Entity;
-use quorate_services_base::json::{items, text};
 use quorate_services_base::operation::Operation;
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Record, object};
@@ -50,7 +50,7 @@ impl Authorized {
 
 /// Tasks that are to start, now or whenever their service needs them.
 pub(crate) struct Launch<'a> {
-    definition: &'a TaskDefinition,
+    definition: &'a RegisteredDefinition,
     overrides: Members,
     cluster: &'a ClusterName,
     is_fargate: bool,
@@ -106,7 +106,7 @@ fn check_launches(
             Command::CreateTaskSet(new) => (&new.service, Some(&new.deploy), None),
             Command::RegisterDefinition { .. } if ownership::home_cluster(cx).is_some() => {
                 let input = input()?;
-                check_roles_exist(cx, &Roles::of(input.object()))?;
+                check_roles_exist(cx, &Roles::default().overridden(input.object()))?;
                 return timed::check(cx, operation, || Ok(input), command);
             }
             other => return timed::check(cx, operation, input, other),
@@ -214,10 +214,13 @@ fn explained(why: &str, denial: &Exception) -> Exception {
     Exception::new(Kind::AccessDenied, format!("{why} {}", denial.message()))
 }
 
-fn definition<'a>(cx: &Context<'a>, id: &DefinitionId) -> Result<&'a TaskDefinition, Exception> {
-    cx.state
-        .definition(id)
-        .ok_or_else(|| Exception::client("TaskDefinition not found."))
+fn definition<'a>(
+    cx: &Context<'a>,
+    id: &DefinitionId,
+) -> Result<&'a RegisteredDefinition, Exception> {
+    cx.state.definition(id).ok_or_else(|| {
+        Exception::client("TaskDefinition not found.").because(ErrorReason::DefinitionNotFound)
+    })
 }
 
 fn is_fargate<'a>(
@@ -259,7 +262,7 @@ fn runs_processes(instance: &Instance) -> bool {
 
 impl<'a> Launch<'a> {
     pub(crate) fn new(
-        definition: &'a TaskDefinition,
+        definition: &'a RegisteredDefinition,
         overrides: Members,
         cluster: &'a ClusterName,
     ) -> Self {
@@ -403,16 +406,15 @@ impl<'a> Launch<'a> {
         if !self.is_fargate || host == *self.cluster || !features.is_confined {
             return Ok(());
         }
-        let document = self.definition.document.object();
-        let is_shared = |volume: &Value| {
-            is_set(&volume["efsVolumeConfiguration"])
-                || is_set(&volume["s3filesVolumeConfiguration"])
-        };
-        let mut containers = document
-            .get("containerDefinitions")
-            .map_or(&[][..], items)
-            .iter();
-        let has_ports = containers.any(|container| is_set(&container["portMappings"]));
+        let definition = self.definition.parsed();
+        let has_file_system = definition.volumes.iter().any(|volume| {
+            volume.efs_volume_configuration.is_some()
+                || volume.s3files_volume_configuration.is_some()
+        });
+        let has_ports = definition
+            .container_definitions
+            .iter()
+            .any(|container| !container.port_mappings.is_empty());
         let lent = || {
             let live = cx
                 .state
@@ -426,14 +428,7 @@ impl<'a> Launch<'a> {
                 "its network mode is not awsvpc",
             ),
             (!features.host_access.is_empty(), "it has host access"),
-            (
-                document
-                    .get("volumes")
-                    .map_or(&[][..], items)
-                    .iter()
-                    .any(is_shared),
-                "it mounts a file system of the machine",
-            ),
+            (has_file_system, "it mounts a file system of the machine"),
             (
                 lent().any(runs_processes),
                 "a machine there runs tasks as processes",
@@ -458,19 +453,22 @@ impl<'a> Launch<'a> {
     /// instead if there is no role, or if the role neither allows nor denies it, as is the case until Terraform has attached its
     /// policy.
     fn check_files(&self, cx: &Context<'_>) -> Result<(), Exception> {
-        let containers = self.definition.features().containers.iter();
-        let containers = containers.filter(|it| {
-            it.json.contains("environmentFiles") || it.json.contains("config-file-value")
-        });
         let mut files = values_at(&self.overrides, "containerOverrides.environmentFiles.value");
-        for options in containers.filter_map(|it| serde_json::from_str::<Value>(&it.json).ok()) {
-            let firelens = &options["firelensConfiguration"]["options"];
-            let config =
-                (firelens["config-file-type"] == "s3").then(|| &firelens["config-file-value"]);
-            let named = items(&options["environmentFiles"])
-                .iter()
-                .map(|file| &file["value"]);
-            files.extend(named.chain(config).map(|file| text(file).to_owned()));
+        for container in &self.definition.features().containers {
+            let options = &container.options;
+            files.extend(
+                options
+                    .environment_files
+                    .iter()
+                    .map(|file| file.value.clone()),
+            );
+            files.extend(
+                options
+                    .firelens_configuration
+                    .as_ref()
+                    .and_then(FirelensConfiguration::s3_file)
+                    .map(str::to_owned),
+            );
         }
         for file in files {
             // Parse the name as agents do. URL normalization removes `.` and `..`, so the agent would fetch a different object than the policy allowed.

@@ -9,7 +9,7 @@ use quorate_core::Command;
 use quorate_core::arn::DefinitionReference;
 use quorate_core::ids::{DefinitionId, Family, ProviderName};
 use quorate_core::network::NetworkRequest;
-use quorate_core::state::{DefinitionStatus, TaskDefinition};
+use quorate_core::state::{DefinitionStatus, RegisteredDefinition};
 use quorate_resources::events::Target;
 use quorate_services_automation::automation::universal::launched_by;
 use quorate_services_automation::events::rules::Rule;
@@ -80,7 +80,7 @@ pub(super) fn check(
 }
 
 /// The revision that the command would make.
-fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
+fn registered(cx: &Context<'_>, command: &Command) -> Option<RegisteredDefinition> {
     let Command::RegisterDefinition {
         family,
         document,
@@ -97,7 +97,7 @@ fn registered(cx: &Context<'_>, command: &Command) -> Option<TaskDefinition> {
         .definitions_of(family)
         .map(|one| one.id.revision)
         .max();
-    Some(TaskDefinition {
+    Some(RegisteredDefinition {
         id: DefinitionId {
             family: family.clone(),
             revision: last.unwrap_or(0) + 1,
@@ -158,7 +158,7 @@ fn check_revision(
     cx: &Context<'_>,
     operation: &Operation,
     input: &Input,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     target: &Target,
 ) -> Result<(), Exception> {
     let Ok(cluster) = cx.arn_scope.parse_cluster(&target.arn) else {

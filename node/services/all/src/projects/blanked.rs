@@ -1,19 +1,17 @@
 //! Finds the variables of a running service that a submission would blank or remove, as when its `.env` file is missing.
 
-use quorate_responses::project::{Service, Variable};
-use quorate_services_base::json::{items, text};
-use serde_json::Value;
+use quorate_operations::project::{Service, Variable};
+use quorate_resources::task_definition::TaskDefinition;
 
 use super::checkouts;
 use super::definition::Wanted;
-use super::merge::{self, members};
+use super::merge::{self};
 use super::mounts::{self, has_data};
 use super::pass::Pass;
 use super::risks::missing_files;
 
 impl Pass<'_> {
     pub(super) fn blanked_values(&self, service: &Service, wanted: &Wanted) -> Vec<String> {
-        let next = members(&wanted.definition);
         // Without an earlier submission, only a value that gets shorter shows that one of its variables used to be set.
         let may_be_partial = self.project.checkouts.is_empty()
             && self
@@ -27,26 +25,13 @@ impl Pass<'_> {
             .first()
             .is_some_and(|it| !missing_files(it, &self.specification.origin.files).is_empty());
         let mut risks = Vec::new();
-        for (path, old) in &members(&wanted.running) {
-            // A value from outside the Compose file is a secret, which is never empty.
-            let (container, name, old) = match &path[..] {
-                [_, container, list, name] if list == "environment" => {
-                    (container, name, text(&old["value"]))
-                }
-                [_, container, list, name]
-                    if list == "secrets" && is_variable(name, old, &self.project.name) =>
-                {
-                    (container, name, "?")
-                }
-                _ => continue,
-            };
-            let in_list =
-                |list: &str| ["containerDefinitions", container, list, name].map(str::to_owned);
-            if next.contains_key(&in_list("secrets")[..]) {
+        for (container, name, old) in variables(&wanted.running, &self.project.name) {
+            let next = wanted.definition.container(container);
+            if next.is_some_and(|next| next.secrets.iter().any(|secret| secret.name == name)) {
                 continue;
             }
-            let path = &in_list("environment")[..];
-            let new = next.get(path).map(|it| text(&it["value"]));
+            let path = &[merge::CONTAINERS, container, "environment", name].map(str::to_owned)[..];
+            let new = next.and_then(|next| next.variable(name));
             if !old.is_empty() && (new == Some("") || new.is_none() && lacks_files)
                 || may_be_partial && new.unwrap_or_default().len() < old.len()
             {
@@ -61,12 +46,6 @@ impl Pass<'_> {
                 risks.extend(other.map(|source| format!("services.{}: the running service has this value from {source}, and this checkout would remove it. Add the variable to this checkout's env_file. If the removal is intended, add --accept-risks.", merge::name(path))));
             }
         }
-        let data_directory = |it: &Value| {
-            items(&it["containerDefinitions"][0]["environment"])
-                .iter()
-                .find(|it| it["name"] == "PGDATA")
-                .cloned()
-        };
         let has_volume = mounts::sticky_volumes(&wanted.running)
             .any(|it| has_data(self.steps.cx.state, &self.project.cluster, &it.0));
         if has_volume && data_directory(&wanted.running) != data_directory(&wanted.definition) {
@@ -76,9 +55,31 @@ impl Pass<'_> {
     }
 }
 
-/// Whether `up` has moved one of the project's variables into this entry of a container's `secrets`.
-fn is_variable(name: &str, secret: &Value, project: &str) -> bool {
-    !name.starts_with(quorate_resources::extensions::ARGUMENT_PREFIX)
-        && text(&secret["valueFrom"])
-            .contains(&format!("{}env/", super::uploads::secrets_prefix(project)))
+/// The container, the name and the value of each variable that `up` may have set.
+fn variables<'a>(
+    definition: &'a TaskDefinition,
+    project: &str,
+) -> Vec<(&'a str, &'a str, &'a str)> {
+    let prefix = format!("{}env/", super::uploads::secrets_prefix(project));
+    let mut all = Vec::new();
+    for container in &definition.container_definitions {
+        for variable in &container.environment {
+            all.push((&*container.name, &*variable.name, &*variable.value));
+        }
+        // A value from outside the Compose file is a secret, which is never empty.
+        for secret in &container.secrets {
+            if !secret
+                .name
+                .starts_with(quorate_resources::extensions::ARGUMENT_PREFIX)
+                && secret.value_from.contains(&prefix)
+            {
+                all.push((&container.name, &secret.name, "?"));
+            }
+        }
+    }
+    all
+}
+
+fn data_directory(definition: &TaskDefinition) -> Option<&str> {
+    definition.container_definitions.first()?.variable("PGDATA")
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_responses::project::{Action, Origin, Specification};
+use quorate_operations::project::{Action, Origin, Specification};
 use quorate_services_base::context::Context;
 
 use super::merge::members;
@@ -44,7 +44,7 @@ pub(super) fn record(cx: &Context<'_>, project: &mut Project, specification: &Sp
         let set = last
             .variables
             .iter()
-            .filter(|it| *it.1 == quorate_responses::project::Variable::Set);
+            .filter(|it| *it.1 == quorate_operations::project::Variable::Set);
         checkout
             .variables
             .extend(set.map(|(name, it)| (name.clone(), *it)));

@@ -7,35 +7,33 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::Exception;
 use quorate_core::Command;
 use quorate_core::ids::{DefinitionId, Family};
-use quorate_core::state::{DefinitionStatus, Task, TaskDefinition};
+use quorate_core::state::{DefinitionStatus, RegisteredDefinition, Task};
+use quorate_operations as api;
+use quorate_operations::Request;
+use quorate_operations::project::{Directory, PROJECT_TAG, Service};
 use quorate_resources::extensions::SEED_LABEL;
-use quorate_responses::project::{Directory, PROJECT_TAG, Service};
+use quorate_resources::task_definition::{Tag, TaskDefinition};
 use quorate_services_base::context::{Context, Intent};
-use quorate_services_base::json::{items, text};
 use quorate_services_base::ownership;
 use quorate_services_ecs::ecs::definitions;
-use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 
 use super::directories::digest;
 use super::merge::{self, Path, Values, members};
-use super::mounts::sticky_volumes;
 use super::pass::{Flow, Pass};
 use super::{images, invalid, tag};
 use crate::steps::parse;
 
-/// The CLIs of earlier releases deploy a service again unless this tag of its newest revision matches their file.
-pub(super) const HASH_TAG: &str = "quorate:compose-hash";
-
-pub(super) fn document(definition: &TaskDefinition) -> Value {
-    definition.document.object().into()
-}
+/// Marks a revision that `up` has registered. Only its presence matters.
+pub(super) const FILE_TAG: &str = "quorate:compose-hash";
 
 /// The definition as RegisterTaskDefinition would store it.
-pub(super) fn normalized(cx: &Context<'_>, definition: &Value) -> Result<Value, Exception> {
-    match definitions::register(cx, parse("ecs:RegisterTaskDefinition", definition)?.1)? {
+pub(super) fn normalized(
+    cx: &Context<'_>,
+    definition: &TaskDefinition,
+) -> Result<TaskDefinition, Exception> {
+    match definitions::register(cx, parse(&definition.to_call())?.1)? {
         Intent::Change(Command::RegisterDefinition { document, .. }) => {
-            Ok(document.object().into())
+            definitions::parse(&document.object())
         }
         _ => Err(Exception::server(
             "RegisterTaskDefinition did not produce a definition.",
@@ -45,40 +43,48 @@ pub(super) fn normalized(cx: &Context<'_>, definition: &Value) -> Result<Value, 
 
 /// Labels each volume with its seed. A volume without a new seed keeps the label that it has in `running`, so that the service is
 /// not deployed just because its seed is no longer needed.
-fn set_seeds(definition: &mut Value, directories: &BTreeMap<String, Directory>, running: &Value) {
-    for volume in definition
-        .get_mut("volumes")
-        .and_then(Value::as_array_mut)
-        .into_iter()
-        .flatten()
-    {
-        let before = items(&running["volumes"])
-            .iter()
-            .find(|it| it["name"] == volume["name"]);
-        let old =
-            before.and_then(|it| it["dockerVolumeConfiguration"]["labels"][SEED_LABEL].as_str());
+fn set_seeds(
+    definition: &mut TaskDefinition,
+    directories: &BTreeMap<String, Directory>,
+    running: &TaskDefinition,
+) {
+    for volume in &mut definition.volumes {
+        let old = running
+            .volume(&volume.name)
+            .and_then(|before| before.label(SEED_LABEL));
         let new = directories
-            .get(text(&volume["name"]))
-            .and_then(|it| it.image.as_deref());
-        let is_shared = volume["dockerVolumeConfiguration"]["scope"] == "shared";
-        if let Some(image) = old
-            .filter(|old| new.map_or(is_shared, |new| digest(new) == digest(old)))
-            .or(new)
-        {
-            volume["dockerVolumeConfiguration"]["labels"][SEED_LABEL] = image.into();
+            .get(&volume.name)
+            .and_then(|directory| directory.image.as_deref());
+        let kept =
+            old.filter(|old| new.map_or(volume.is_shared(), |new| digest(new) == digest(old)));
+        if let Some(image) = kept.or(new) {
+            volume.set_label(SEED_LABEL, image);
         }
     }
 }
 
 /// The task definition that a service is to get.
 pub(super) struct Wanted {
-    pub(super) definition: Value,
-    /// The definition that the service runs, or with which the job last succeeded. Null if there is none.
-    pub(super) running: Value,
+    pub(super) definition: TaskDefinition,
+    /// The definition that the service runs, or with which the job last succeeded. Empty if there is none.
+    pub(super) running: TaskDefinition,
     /// The members that are copied from `running`.
     pub(super) kept: Vec<Path>,
     /// The members that were changed by other means, and now return to the file's value.
     pub(super) overwritten: Vec<Path>,
+}
+
+impl Wanted {
+    pub(super) fn is_first(&self) -> bool {
+        self.running.container_definitions.is_empty()
+    }
+}
+
+fn has_host_name(definition: &TaskDefinition) -> bool {
+    definition
+        .container_definitions
+        .iter()
+        .any(|container| !container.hostname.is_empty())
 }
 
 impl<'a> Pass<'a> {
@@ -95,7 +101,7 @@ impl<'a> Pass<'a> {
         services.filter(|it| it.family == family).collect()
     }
 
-    pub(super) fn current_definition(&self, service: &Service) -> Option<&'a TaskDefinition> {
+    pub(super) fn current_definition(&self, service: &Service) -> Option<&'a RegisteredDefinition> {
         let state = self.steps.cx.state;
         if service.is_job() {
             state.definition(self.project.completed_jobs.get(&service.family)?)
@@ -106,21 +112,12 @@ impl<'a> Pass<'a> {
 
     /// The last revision that `up` registered for a service, for a project without an applied version. A forged tag can only
     /// change which members of the running definition are kept.
-    fn last_revision_of_file(&self, service: &Service) -> Option<&'a TaskDefinition> {
+    fn last_revision_of_file(&self, service: &Service) -> Option<&'a RegisteredDefinition> {
         let running = &self.current_definition(service)?.id;
         let revisions = self.steps.cx.state.definitions_of(&running.family);
         revisions
             .rev()
-            .find(|it| it.id.revision <= running.revision && tag(&it.tags, HASH_TAG).is_some())
-    }
-
-    /// The value of [`HASH_TAG`], which leaves out the seeds of sticky volumes.
-    fn hash(&self, service: &Service) -> String {
-        let mut copies = self.specification.directories.clone();
-        sticky_volumes(&service.definition).for_each(|it| drop(copies.remove(&it.0)));
-        let mut definition = service.definition.clone();
-        set_seeds(&mut definition, &copies, &Value::Null);
-        hex::encode(Sha256::digest(definition.to_string()))
+            .find(|it| it.id.revision <= running.revision && tag(&it.tags, FILE_TAG).is_some())
     }
 
     /// Records the host names that must outlast the upgrade. They are forgotten once the project has no volumes.
@@ -136,13 +133,13 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn set_kept_host_name(&self, service: &Service, definition: &mut Value) {
-        let mut containers = items(&definition["containerDefinitions"]).iter();
+    fn set_kept_host_name(&self, service: &Service, definition: &mut TaskDefinition) {
         if let Some(name) = self.project.host_names.get(&service.family)
             && service.profile().is_some()
-            && containers.all(|it| it["hostname"].is_null())
+            && !has_host_name(definition)
+            && let Some(first) = definition.container_definitions.first_mut()
         {
-            definition["containerDefinitions"][0]["hostname"] = name.as_str().into();
+            first.hostname.clone_from(name);
         }
     }
 
@@ -150,15 +147,11 @@ impl<'a> Pass<'a> {
     fn former_host_name(&self, service: &Service) -> Option<String> {
         let state = self.steps.cx.state;
         let running = self.current_definition(service)?;
-        let mut containers = items(&service.definition["containerDefinitions"]).iter();
+
         let is_renamed = running.features().profile.is_none()
             && service.profile().is_some()
-            && running
-                .spec
-                .containers
-                .iter()
-                .all(|it| it.hostname.is_empty())
-            && containers.all(|it| it["hostname"].is_null());
+            && !has_host_name(running.parsed())
+            && !has_host_name(&service.definition);
         if !is_renamed || running.spec.sticky_volumes.is_empty() || service.is_stateful() {
             return None;
         }
@@ -173,7 +166,7 @@ impl<'a> Pass<'a> {
         let cx = self.steps.cx;
         let running = self
             .current_definition(service)
-            .map(document)
+            .map(|current| current.parsed().clone())
             .unwrap_or_default();
         let of_file = |it: &Service| {
             let mut definition = it.definition.clone();
@@ -181,7 +174,7 @@ impl<'a> Pass<'a> {
             self.set_kept_host_name(it, &mut definition);
             normalized(cx, &definition)
         };
-        let mut definition = of_file(service)?;
+        let definition = of_file(service)?;
         let mut earlier = Vec::from_iter(
             self.earlier(&service.family)
                 .into_iter()
@@ -190,7 +183,7 @@ impl<'a> Pass<'a> {
         if earlier.is_empty() {
             earlier.extend(
                 self.last_revision_of_file(service)
-                    .map(|it| members(&document(it))),
+                    .map(|it| members(it.parsed())),
             );
         }
         let now = members(&running);
@@ -202,16 +195,20 @@ impl<'a> Pass<'a> {
         } else {
             Vec::new()
         };
-        for target in self.foreign_targets(service) {
-            let port = format!("{}/tcp", target["containerPort"]);
-            let container = text(&target["containerName"]);
-            let path = ["containerDefinitions", container, "portMappings", &port];
-            let path = path.map(str::to_owned).to_vec();
-            merge::copy(&running, &mut definition, &path);
-            kept.retain(|it| *it != path);
-        }
-        kept.iter()
-            .for_each(|path| merge::copy(&running, &mut definition, path));
+        // A load balancer that was attached by other means needs its port.
+        let port_of = |target: api::ecs::LoadBalancer| {
+            let port = format!("{}/tcp", target.container_port.unwrap_or_default());
+            vec![
+                merge::CONTAINERS.to_owned(),
+                target.container_name,
+                "portMappings".to_owned(),
+                port,
+            ]
+        };
+        let ports = Vec::from_iter(self.foreign_targets(service).into_iter().map(port_of));
+        kept.retain(|path| !ports.contains(path));
+        let mut definition =
+            merge::with_members(&definition, &running, &[&ports[..], &kept].concat());
         if let (Some(path), Err(error)) = (kept.first(), normalized(cx, &definition)) {
             return Err(invalid(format!(
                 "services.{}: the file conflicts with settings that were made outside it, such as {}. Drop those settings with --reset. {}",
@@ -295,7 +292,7 @@ impl<'a> Pass<'a> {
         if let Some(found) = newest.filter(|it| {
             service.is_job()
                 && tag(&it.tags, PROJECT_TAG) == Some(&self.project.name)
-                && members(&document(it)) == content
+                && members(it.parsed()) == content
         }) {
             return Ok(found.id.clone());
         }
@@ -310,15 +307,15 @@ impl<'a> Pass<'a> {
             "task definition",
             name,
         );
-        listed.extend(details.into_iter().filter(|_| !running.is_null()));
-        definition["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}, {"key": HASH_TAG, "value": self.hash(service)}]);
-        let registered: Value = self.steps.call("ecs:RegisterTaskDefinition", definition)?;
-        Ok(DefinitionId {
-            family,
-            revision: registered["taskDefinition"]["revision"]
-                .as_u64()
-                .unwrap_or_default(),
-        })
+        if !running.container_definitions.is_empty() {
+            listed.extend(details);
+        }
+        definition.tags = vec![
+            Tag::new(PROJECT_TAG, &self.project.name),
+            Tag::new(FILE_TAG, "up"),
+        ];
+        let revision = self.steps.call(&definition)?.task_definition.revision;
+        Ok(DefinitionId { family, revision })
     }
 }
 

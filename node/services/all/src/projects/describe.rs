@@ -6,13 +6,12 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
 use quorate_core::table::Row;
-use quorate_resources::elbv2::SHARED_BALANCER;
-use quorate_responses::project::{
+use quorate_operations::project::{
     self as shown, Endpoint, ProjectList, Query, Service, ServiceState, Specification, Stage,
 };
+use quorate_resources::elbv2::SHARED_BALANCER;
 use quorate_services_base::access::{check, on_cluster};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::text;
 use quorate_services_base::records::Record;
 use quorate_services_ecs::ecs::clusters;
 
@@ -210,11 +209,9 @@ pub(super) fn service(
         .and_then(|id| cx.state.definition(id)?.spec.containers.first())
         .map(|it| it.image.as_str());
     let network = primary.and_then(|it| {
-        cx.state
-            .revision(it.id)?
-            .document
-            .object()
-            .remove("networkConfiguration")
+        let network =
+            crate::steps::revision_members(cx.state.revision(it.id)?).network_configuration;
+        network.awsvpc_configuration.is_some().then_some(network)
     });
     let attachments = project
         .attachments
@@ -227,13 +224,8 @@ pub(super) fn service(
         is_job: service.is_job(),
         task_definition: id.map(|it| cx.arn_scope.definition(it)),
         network_configuration: network
-            .or_else(|| attachments.map(Attachments::network_configuration))
-            .unwrap_or_default(),
-        image: image
-            .unwrap_or(text(
-                &service.definition["containerDefinitions"][0]["image"],
-            ))
-            .to_owned(),
+            .or_else(|| attachments.map(Attachments::network_configuration)),
+        image: image.unwrap_or(&service.definition.main().image).to_owned(),
         desired_count: found.map_or(0, |it| it.spec.desired_count),
         running_count: found.map_or(0, |it| cx.state.task_counts_of(&it.key).0 as u64),
         stage: progress.stage,

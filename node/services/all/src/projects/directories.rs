@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
 use quorate_core::image_use::split_image;
-use quorate_responses::project::{Directory, Specification};
+use quorate_operations::project::{Directory, Specification};
 use quorate_services_base::image_rows;
 
 use super::invalid;

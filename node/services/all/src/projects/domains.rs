@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
 use quorate_core::state;
+use quorate_operations as api;
+use quorate_operations::project::Service;
 use quorate_resources::elbv2::{IMPLICIT_MATCHER, TargetGroup};
-use quorate_responses::project::Service;
-use serde_json::json;
 
 use super::invalid;
 use super::pass::{Flow, Pass};
@@ -216,9 +216,15 @@ impl Pass<'_> {
             && !has_path(service)
             && self.earlier(&service.family).into_iter().any(has_path)
         {
-            let body = json!({"TargetGroupArn": group, "HealthCheckPath": "/", "Matcher": {"HttpCode": IMPLICIT_MATCHER}});
-            self.steps
-                .write("elasticloadbalancing:ModifyTargetGroup", body)?;
+            let body = api::elbv2::ModifyTargetGroup {
+                target_group_arn: group.to_owned(),
+                health_check_path: "/".into(),
+                matcher: Some(api::elbv2::Matcher {
+                    http_code: IMPLICIT_MATCHER.to_owned(),
+                }),
+                ..Default::default()
+            };
+            self.steps.write(&body)?;
         }
         let settings = domains(service)
             .into_iter()
@@ -241,10 +247,9 @@ impl Pass<'_> {
 
     pub(super) fn prune_domain_groups(&mut self) {
         for group in std::mem::take(&mut self.project.retired_groups) {
-            self.steps.remove(
-                "elasticloadbalancing:DeleteTargetGroup",
-                json!({"TargetGroupArn": group}),
-            );
+            self.steps.remove(&api::elbv2::DeleteTargetGroup {
+                target_group_arn: group,
+            });
         }
     }
 }

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use quorate_core::State;
+use quorate_operations::ec2;
+use quorate_operations::project::{self, PROJECT_TAG, Service};
 use quorate_resources::ec2::{COMPOSE_NETWORK_TAG, SecurityGroup};
-use quorate_responses::ec2;
-use quorate_responses::project::{self, PROJECT_TAG, Service};
 use quorate_services_base::ownership;
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
 
 use super::network::{Network, tagged_vpc};
 use super::pass::{Flow, Pass};
@@ -39,17 +38,27 @@ impl Rule {
         }
     }
 
-    fn request(&self, group: &str) -> Value {
-        let (list, member) = if self.peer == ANYWHERE {
-            ("IpRanges", "CidrIp")
-        } else {
-            ("UserIdGroupPairs", "GroupId")
+    fn permission(&self) -> ec2::IpPermission {
+        let mut rule = ec2::IpPermission {
+            ip_protocol: self.protocol.clone(),
+            ..Default::default()
         };
-        let mut rule = json!({"IpProtocol": self.protocol, list: [{member: self.peer, "Description": PROJECT_TAG}]});
-        if self.protocol != ALL_PROTOCOLS {
-            (rule["FromPort"], rule["ToPort"]) = (self.ports.0.into(), self.ports.1.into());
+        if self.peer == ANYWHERE {
+            rule.ip_ranges.push(ec2::IpRange {
+                cidr_ip: self.peer.clone(),
+                description: PROJECT_TAG.to_owned(),
+            });
+        } else {
+            rule.user_id_group_pairs.push(ec2::UserIdGroupPair {
+                group_id: self.peer.clone(),
+                description: PROJECT_TAG.to_owned(),
+            });
         }
-        json!({"GroupId": group, "IpPermissions": [rule]})
+        if self.protocol != ALL_PROTOCOLS {
+            rule.from_port = Some(self.ports.0);
+            rule.to_port = Some(self.ports.1);
+        }
+        rule
     }
 }
 
@@ -70,7 +79,10 @@ fn rules(of: &[ec2::IpPermission], only_own: bool) -> BTreeSet<Rule> {
                 .map(|it| Rule {
                     peer: it.0.clone(),
                     protocol: rule.ip_protocol.clone(),
-                    ports: (rule.from_port.max(0), rule.to_port.max(0)),
+                    ports: (
+                        rule.from_port.unwrap_or(0).max(0),
+                        rule.to_port.unwrap_or(0).max(0),
+                    ),
                 })
         })
         .collect()
@@ -137,22 +149,31 @@ impl Pass<'_> {
             )?;
             return Ok(found.data.group_id);
         }
-        let body = json!({"VpcId": vpc, "GroupName": ec2_name(name), "Description": PROJECT_TAG});
-        self.create("ec2:CreateSecurityGroup", body, "/GroupId")
+        let request = ec2::CreateSecurityGroup {
+            vpc_id: vpc.to_owned(),
+            group_name: ec2_name(name),
+            description: PROJECT_TAG.to_owned(),
+            ..Default::default()
+        };
+        Ok(self.steps.call(&request)?.group_id)
     }
 
     fn describe_group(&mut self, id: &str) -> Flow<ec2::SecurityGroup> {
-        let mut found: ec2::DescribeSecurityGroupsResult = self
-            .steps
-            .call("ec2:DescribeSecurityGroups", json!({"GroupIds": [id]}))?;
+        let mut found: ec2::DescribeSecurityGroupsResult =
+            self.steps.call(&ec2::DescribeSecurityGroups {
+                group_ids: vec![id.to_owned()],
+                ..Default::default()
+            })?;
         Ok(found.security_groups.pop().unwrap_or_default())
     }
 
     /// Adds the missing ingress rules to a group.
     fn admit(&mut self, id: &str, wanted: &BTreeSet<Rule>) -> Flow {
         for missing in wanted.difference(&rules(&self.describe_group(id)?.ip_permissions, false)) {
-            self.steps
-                .write("ec2:AuthorizeSecurityGroupIngress", missing.request(id))?;
+            self.steps.write(&ec2::AuthorizeSecurityGroupIngress {
+                group_id: id.to_owned(),
+                ip_permissions: vec![missing.permission()],
+            })?;
         }
         Ok(())
     }
@@ -170,11 +191,15 @@ impl Pass<'_> {
             return Ok(false);
         }
         if !rules(&egress, false).contains(&new) {
-            self.steps
-                .write("ec2:AuthorizeSecurityGroupEgress", new.request(id))?;
+            self.steps.write(&ec2::AuthorizeSecurityGroupEgress {
+                group_id: id.to_owned(),
+                ip_permissions: vec![new.permission()],
+            })?;
         }
-        self.steps
-            .write("ec2:RevokeSecurityGroupEgress", old.request(id))?;
+        self.steps.write(&ec2::RevokeSecurityGroupEgress {
+            group_id: id.to_owned(),
+            ip_permissions: vec![old.permission()],
+        })?;
         Ok(true)
     }
 
@@ -248,10 +273,13 @@ impl Pass<'_> {
             None => self.group(vpc, if is_default { "default" } else { name })?,
         };
         if is_new {
-            self.steps.write(
-                "ec2:CreateTags",
-                json!({"Resources": [id], "Tags": [{"Key": COMPOSE_NETWORK_TAG, "Value": name}]}),
-            )?;
+            self.steps.write(&ec2::CreateTags {
+                resources: vec![id.clone()],
+                tags: vec![ec2::Tag {
+                    key: COMPOSE_NETWORK_TAG.to_owned(),
+                    value: name.to_owned(),
+                }],
+            })?;
         }
         self.admit(&id, &[Rule::all(&id)].into())?;
         let is_changed = !options.is_external && self.set_internal(&id, options.is_internal)?;
@@ -327,8 +355,10 @@ impl Pass<'_> {
             };
             let own = rules(&self.describe_group(group.id())?.ip_permissions, true);
             for unused in own.difference(&port_rules(service, &balancer_group)) {
-                self.steps
-                    .write("ec2:RevokeSecurityGroupIngress", unused.request(group.id()))?;
+                self.steps.write(&ec2::RevokeSecurityGroupIngress {
+                    group_id: group.id().to_owned(),
+                    ip_permissions: vec![unused.permission()],
+                })?;
             }
         }
         let used = BTreeSet::from_iter(
@@ -342,10 +372,9 @@ impl Pass<'_> {
         // The load balancer's group is deleted last, because the other groups refer to it.
         unused.sort_by_key(|it| it.data.group_id == balancer_group);
         for group in unused {
-            self.steps.remove(
-                "ec2:DeleteSecurityGroup",
-                json!({"GroupId": group.data.group_id}),
-            );
+            self.steps.remove(&ec2::DeleteSecurityGroup {
+                group_id: group.data.group_id,
+            });
         }
         Ok(())
     }

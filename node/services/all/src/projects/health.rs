@@ -1,10 +1,10 @@
 //! The state of a whole project, which the CLI, the console and `quorate status` all show.
 
-use quorate_responses::project::{Health, Service, ServiceState, Stage, Status, Version};
+use quorate_operations::project::{Health, Service, ServiceState, Stage, Status, Version};
 use quorate_services_base::condition::{Condition, span};
 use quorate_services_base::context::Context;
 
-use super::definition::{HASH_TAG, document, normalized};
+use super::definition::{FILE_TAG, normalized};
 use super::merge::{self, members};
 use super::row::Project;
 use super::{describe, tag};
@@ -49,12 +49,12 @@ pub(super) fn drift(cx: &Context<'_>, project: &Project, service: &Service) -> V
         .members
         .get(&service.name)
         .and_then(|it| cx.state.revision(it.deployment?));
-    if deployed.map_or(tag(&running.tags, HASH_TAG).is_some(), |it| {
+    if deployed.map_or(tag(&running.tags, FILE_TAG).is_some(), |it| {
         it.spec.definition == running.id
     }) {
         return Vec::new();
     }
-    let now = members(&document(running));
+    let now = members(running.parsed());
     let wanted = members(&normalized(cx, &service.definition).unwrap_or_default());
     let changed = wanted.iter().filter(|(path, value)| {
         path[0] != "volumes" && !merge::is_pin(path) && now.get(*path) != Some(value)

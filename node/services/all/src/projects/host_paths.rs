@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use quorate_core::state::{Instance, InstanceStatus, WantedPaths};
+use quorate_operations::project::Service;
 use quorate_resources::profile::PATHS_CAPABILITY;
-use quorate_responses::project::Service;
 use quorate_services_base::context::Intent;
 use quorate_services_base::records::{Changes, Record};
 

@@ -4,21 +4,22 @@
 use quorate_core::State;
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::ImagePin;
+use quorate_operations::project::{Service, Specification, Submission, Version};
 use quorate_resources::profile::PIN_LABEL;
-use quorate_responses::project::{Service, Specification, Submission, Version};
+use quorate_resources::task_definition::{ContainerDefinition, TaskDefinition};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
-use serde_json::Value;
 
 use super::pass::{Flow, Pass};
 use super::row::{History, Project};
 use crate::image_pins::{self, label_of};
 
-fn containers_of(service: &Service) -> &[Value] {
-    items(&service.definition["containerDefinitions"])
+fn containers_of(service: &Service) -> &[ContainerDefinition] {
+    &service.definition.container_definitions
 }
 
-pub(super) fn containers(specification: &Specification) -> impl Iterator<Item = &Value> {
+pub(super) fn containers(
+    specification: &Specification,
+) -> impl Iterator<Item = &ContainerDefinition> {
     specification.services.iter().flat_map(containers_of)
 }
 
@@ -29,13 +30,13 @@ fn kept_label(
     project: &Project,
     history: &History,
     family: &str,
-    container: &Value,
+    container: &ContainerDefinition,
 ) -> Option<String> {
     let earlier = || {
         let all = history.values().rev().flat_map(containers);
-        all.filter(|it| it["image"] == container["image"] && label_of(it).is_some())
+        all.filter(|it| it.image == container.image && label_of(it).is_some())
     };
-    let own = earlier().find(|it| it["name"] == container["name"]);
+    let own = earlier().find(|it| it.name == container.name);
     let adopted = || {
         let key = ServiceKey {
             cluster: project.cluster.clone(),
@@ -43,7 +44,7 @@ fn kept_label(
         };
         image_pins::adopted_label(state, &project.key(), &key, container)
     };
-    let label = |it: &Value| label_of(it).map(str::to_owned);
+    let label = |it: &ContainerDefinition| label_of(it).map(str::to_owned);
     own.and_then(label)
         .or_else(adopted)
         .or_else(|| earlier().next().and_then(label))
@@ -58,7 +59,7 @@ pub(super) fn label(
     specification: &mut Specification,
 ) {
     let fresh = ImagePin::label(&project.key(), &version.number.to_string());
-    let is_open = |service: &Service, container: &Value| {
+    let is_open = |service: &Service, container: &ContainerDefinition| {
         (version.only.is_empty() || version.only.contains(&service.name))
             && image_pins::is_movable(container)
             && (version.restores.is_none() || label_of(container).is_none())
@@ -71,7 +72,7 @@ pub(super) fn label(
             .filter(|it| is_open(service, it.1))
         {
             let label = kept_label(cx.state, project, history, &service.family, container);
-            kept.push((at, place, text(&container["image"]).to_owned(), label));
+            kept.push((at, place, container.image.clone(), label));
         }
     }
     for (at, place, image, own) in &kept {
@@ -87,20 +88,26 @@ pub(super) fn label(
             .as_ref()
             .or_else(of_other)
             .filter(|it| !is_pulled || !image_pins::may_have_moved(cx, it, image, seen));
-        service.definition["containerDefinitions"][*place]["dockerLabels"][PIN_LABEL] =
-            label.unwrap_or(&fresh).as_str().into();
+        service.definition.container_definitions[*place]
+            .set_label(PIN_LABEL, label.unwrap_or(&fresh));
     }
 }
 
 /// Describes, for each container that keeps its reference, how its image changes between two definitions.
-pub(super) fn differences(state: &State, before: &Value, after: &Value) -> Vec<String> {
-    let shown =
-        |container: &Value| image_pins::digest_of(state, container).map(|it| format!("{it:.19}"));
-    let describe = |new: &Value| {
-        let old = items(&before["containerDefinitions"])
+pub(super) fn differences(
+    state: &State,
+    before: &TaskDefinition,
+    after: &TaskDefinition,
+) -> Vec<String> {
+    let shown = |container: &ContainerDefinition| {
+        image_pins::digest_of(state, container).map(|it| format!("{it:.19}"))
+    };
+    let describe = |new: &ContainerDefinition| {
+        let old = before
+            .container_definitions
             .iter()
-            .find(|it| it["name"] == new["name"] && it["image"] == new["image"])?;
-        let name = text(&new["name"]);
+            .find(|it| it.name == new.name && it.image == new.image)?;
+        let name = new.name.as_str();
         match (shown(old), shown(new)) {
             _ if label_of(old) == label_of(new) => None,
             (Some(old), Some(new)) => Some(format!("{name}.image: {old} -> {new}")),
@@ -110,7 +117,8 @@ pub(super) fn differences(state: &State, before: &Value, after: &Value) -> Vec<S
             )),
         }
     };
-    items(&after["containerDefinitions"])
+    after
+        .container_definitions
         .iter()
         .filter_map(describe)
         .collect()

@@ -4,9 +4,9 @@
 use quorate_aws::exception::Kind;
 use quorate_core::State;
 use quorate_core::ids::{ClusterName, DefinitionId, TaskId};
-use quorate_core::state::{DefinitionStatus, StopCode, Task, TaskDefinition};
-use quorate_responses::project::{Action, PROJECT_TAG, Service, Stage};
-use serde_json::json;
+use quorate_core::state::{DefinitionStatus, RegisteredDefinition, StopCode, Task};
+use quorate_operations as api;
+use quorate_operations::project::{Action, PROJECT_TAG, Service, Stage};
 
 use super::definition::family;
 use super::pass::{Flow, Pass, Stop};
@@ -39,7 +39,7 @@ impl Member {
 impl<'a> Pass<'a> {
     fn is_job(&self, started_by: &str, cluster: &ClusterName, definition: &DefinitionId) -> bool {
         let is_tagged =
-            |it: &TaskDefinition| tag(&it.tags, PROJECT_TAG) == Some(&self.project.name);
+            |it: &RegisteredDefinition| tag(&it.tags, PROJECT_TAG) == Some(&self.project.name);
         started_by == STARTED_BY
             && *cluster == self.project.cluster
             && self
@@ -120,17 +120,6 @@ impl<'a> Pass<'a> {
                 .definition(id)
                 .is_some_and(|it| it.status == DefinitionStatus::Active)
         });
-        for done in self
-            .project
-            .completed_jobs
-            .values()
-            .filter_map(|id| state.definition(id))
-        {
-            if tag(&done.tags, COMPLETED_TAG).is_none() {
-                let body = json!({"resourceArn": self.steps.cx.arn_scope.definition(&done.id), "tags": [{"key": COMPLETED_TAG, "value": "true"}]});
-                self.steps.try_unchecked("ecs:TagResource", &body);
-            }
-        }
     }
 
     /// Waits for the jobs of an earlier version, because a migration that is stopped halfway can damage its database.
@@ -161,9 +150,12 @@ impl<'a> Pass<'a> {
 
     fn stop_job(&mut self, task: TaskId, definition: &DefinitionId, reason: &str) -> Flow {
         self.list("stop", "task", definition.family.as_str());
-        let body =
-            json!({"cluster": self.project.cluster, "task": task.to_string(), "reason": reason});
-        Ok(self.steps.write("ecs:StopTask", body)?)
+        let body = api::ecs::StopTask {
+            cluster: self.project.cluster.to_string(),
+            task: task.to_string(),
+            reason: reason.to_owned(),
+        };
+        Ok(self.steps.write(&body)?)
     }
 
     /// Stops the running jobs, and returns whether any has not stopped yet.
@@ -217,17 +209,25 @@ impl<'a> Pass<'a> {
             .attachments
             .get(&service.family)
             .filter(|_| service.has_own_address());
-        let body = json!({
-            "cluster": self.project.cluster, "taskDefinition": definition.to_string(), "startedBy": STARTED_BY,
-            "enableExecuteCommand": true, "networkConfiguration": network.map(super::row::Attachments::network_configuration),
-        });
-        let task = match self.create("ecs:RunTask", body, "/tasks/0/taskArn") {
-            Ok(arn) => cx.arn_scope.parse_task(&arn).ok().map(|it| it.id),
-            Err(Stop::Failed(error)) if error.kind() == Kind::AccessDenied => {
+        let request = api::ecs::RunTask {
+            cluster: self.project.cluster.to_string(),
+            task_definition: definition.to_string(),
+            started_by: STARTED_BY.to_owned(),
+            enable_execute_command: true,
+            network_configuration: network.map(super::row::Attachments::network_configuration),
+            ..Default::default()
+        };
+        let task = match self.steps.call(&request) {
+            Ok(response) => response
+                .tasks
+                .first()
+                .and_then(|task| cx.arn_scope.parse_task(&task.task_arn).ok())
+                .map(|it| it.id),
+            Err(error) if error.kind() == Kind::AccessDenied => {
                 return Err(error.into());
             }
             _ if self.is_rehearsal => None,
-            Err(Stop::Failed(error)) if cx.now.since_ms(began_at) > PATIENCE_MS => {
+            Err(error) if cx.now.since_ms(began_at) > PATIENCE_MS => {
                 return Ok(ended(Progress::new(
                     Stage::Failed,
                     format!("{} has not completed: {}", service.name, error.message()),

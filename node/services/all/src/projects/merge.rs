@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_resources::profile::{self, PIN_LABEL};
+use quorate_resources::task_definition::TaskDefinition;
 use serde_json::Value;
 
-const CONTAINERS: &str = "containerDefinitions";
+pub(super) const CONTAINERS: &str = "containerDefinitions";
 /// The objects and lists whose entries are separate members.
 const NESTED: [&str; 8] = [
     CONTAINERS,
@@ -77,9 +78,10 @@ fn is_default(key: &str, value: &Value) -> bool {
     }
 }
 
-pub(super) fn members(definition: &Value) -> Members {
+pub(super) fn members(definition: &TaskDefinition) -> Members {
+    let json = Value::Object(definition.to_object());
     let mut all = Members::new();
-    let mut open = vec![(Path::new(), definition)];
+    let mut open = vec![(Path::new(), &json)];
     while let Some((path, value)) = open.pop() {
         if !is_nested(&path) {
             all.insert(path, value.clone());
@@ -93,8 +95,21 @@ pub(super) fn members(definition: &Value) -> Members {
     all
 }
 
-/// Copies the member at `path` from one definition to another, unless the other definition has that member.
-pub(super) fn copy(from: &Value, to: &mut Value, path: &[String]) {
+/// Adds the members of `from` at `paths` to `to`, unless `to` has them.
+pub(super) fn with_members(
+    to: &TaskDefinition,
+    from: &TaskDefinition,
+    paths: &[Path],
+) -> TaskDefinition {
+    let from = Value::Object(from.to_object());
+    let mut to = Value::Object(to.to_object());
+    for path in paths {
+        copy(&from, &mut to, path);
+    }
+    serde_json::from_value(to).expect("each member keeps its place, and so its type")
+}
+
+fn copy(from: &Value, to: &mut Value, path: &[String]) {
     let Some((key, rest)) = path.split_first() else {
         return;
     };
@@ -104,8 +119,8 @@ pub(super) fn copy(from: &Value, to: &mut Value, path: &[String]) {
     let start = match source {
         _ if rest.is_empty() => source.clone(),
         Value::Array(_) => Value::Array(Vec::new()),
-        _ if from.is_array() => serde_json::json!({"name": key}),
-        _ => serde_json::json!({}),
+        _ if from.is_array() => Value::from_iter([("name", key.as_str())]),
+        _ => Value::Object(serde_json::Map::new()),
     };
     let target = match to {
         Value::Object(all) => all.entry(key).or_insert(start),
@@ -252,17 +267,20 @@ mod tests {
 
     #[test]
     fn only_members_that_the_file_never_set_are_kept() {
+        let parse = |json: Value| serde_json::from_value::<TaskDefinition>(json).unwrap();
         let variable = |name: &str| json!({"name": name, "value": "secret"});
-        let earlier = json!({CONTAINERS: [{"name": "web", "image": "web:1", "environment": [variable("OLD")]}, {"name": "gone"}]});
-        let running = json!({"taskRoleArn": "role", CONTAINERS: [
+        let earlier = parse(
+            json!({CONTAINERS: [{"name": "web", "image": "web:1", "environment": [variable("OLD")]}, {"name": "gone"}]}),
+        );
+        let running = parse(json!({"taskRoleArn": "role", CONTAINERS: [
             {"name": "web", "image": "web:2", "cpu": 0, "environment": [variable("OLD"), variable("EXTRA")]},
             {"name": "gone", "user": "1"},
-            {"name": "sidecar", "image": "proxy", "essential": false},
-        ]});
-        let mut wanted = json!({CONTAINERS: [{"name": "web", "image": "web:3", "environment": [variable("NEW")]}]});
-        for path in foreign(&members(&running), &[members(&earlier)], &members(&wanted)) {
-            copy(&running, &mut wanted, &path);
-        }
+            {"name": "sidecar", "image": "proxy", "essential": false}]}));
+        let wanted = parse(
+            json!({CONTAINERS: [{"name": "web", "image": "web:3", "environment": [variable("NEW")]}]}),
+        );
+        let kept = foreign(&members(&running), &[members(&earlier)], &members(&wanted));
+        let wanted = with_members(&wanted, &running, &kept);
         let expected = [
             "gone.name: removed",
             "gone.user: removed",

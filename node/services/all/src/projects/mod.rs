@@ -42,7 +42,7 @@ mod versions;
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::Tag;
-use quorate_responses::project::INVALID_PROJECT;
+use quorate_operations::project::INVALID_PROJECT;
 use quorate_services_base::request::error;
 
 pub(crate) use self::describe::describe;

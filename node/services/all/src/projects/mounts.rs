@@ -6,15 +6,14 @@ use std::path::Path;
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
 use quorate_core::state::{CopyStatus, ServiceStatus};
-use quorate_resources::extensions::{self, COLOCATION_SUFFIX, Extensions};
+use quorate_operations::project::{PROJECT_TAG, SOURCE_LABEL, Service};
+use quorate_resources::extensions::COLOCATION_SUFFIX;
 use quorate_resources::host_paths::is_system_path;
-use quorate_responses::project::{PROJECT_TAG, SOURCE_LABEL, Service};
-use quorate_services_base::json::{items, text};
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services_base::records::Record;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use super::definition::document;
 use super::pass::Pass;
 use super::row::{Project, Volume};
 use super::tag;
@@ -42,23 +41,22 @@ pub(super) enum Storage {
     Disposable,
 }
 
-fn is_sticky(volume: &Value) -> bool {
-    volume["dockerVolumeConfiguration"]["labels"]["quorate.sticky"] == "true"
-}
-
 /// The sticky volumes of a task definition, by name.
-pub(super) fn sticky_volumes(definition: &Value) -> impl Iterator<Item = (String, Volume)> {
-    let sticky = items(&definition["volumes"])
+pub(super) fn sticky_volumes(
+    definition: &TaskDefinition,
+) -> impl Iterator<Item = (String, Volume)> {
+    let sticky = definition
+        .volumes
         .iter()
-        .filter(|it| is_sticky(it) && !text(&it["name"]).ends_with(COLOCATION_SUFFIX));
-    sticky.map(|it| {
-        let docker = &it["dockerVolumeConfiguration"];
-        let source = text(&docker["labels"][SOURCE_LABEL]).to_owned();
+        .filter(|volume| volume.has_sticky_label() && !volume.name.ends_with(COLOCATION_SUFFIX));
+    sticky.map(|volume| {
+        let source = volume.label(SOURCE_LABEL).unwrap_or_default().to_owned();
+        let is_external = volume.docker().is_none_or(|docker| !docker.autoprovision);
         (
-            text(&it["name"]).to_owned(),
+            volume.name.clone(),
             Volume {
                 source,
-                is_external: docker["autoprovision"] != true,
+                is_external,
                 had_data: false,
             },
         )
@@ -74,40 +72,28 @@ pub(super) fn volumes_of<'a>(
         .collect()
 }
 
-pub(super) fn containers(definition: &Value) -> impl Iterator<Item = &str> {
-    items(&definition["containerDefinitions"])
+pub(super) fn containers(definition: &TaskDefinition) -> impl Iterator<Item = &str> {
+    definition
+        .container_definitions
         .iter()
-        .map(|it| text(&it["name"]))
+        .map(|it| it.name.as_str())
 }
 
-pub(super) fn of(definition: &Value) -> Vec<Mount> {
+pub(super) fn of(definition: &TaskDefinition) -> Vec<Mount> {
     let mut all = Vec::new();
-    for container in items(&definition["containerDefinitions"]) {
-        let sub_paths =
-            Extensions::parse(container["dockerLabels"][extensions::LABEL].as_str()).sub_paths;
-        for point in items(&container["mountPoints"]) {
-            let volume = items(&definition["volumes"])
-                .iter()
-                .find(|it| it["name"] == point["sourceVolume"])
-                .unwrap_or(&Value::Null);
-            let host = volume["host"]["sourcePath"].as_str();
-            let docker = &volume["dockerVolumeConfiguration"];
-            let is_outside = host.map_or(
-                docker["scope"] == "shared" && docker["driverOpts"]["type"] != "tmpfs",
-                |it| !is_system_path(Path::new(it)),
-            );
-            let path = text(&point["containerPath"]);
+    for container in &definition.container_definitions {
+        let sub_paths = container.extensions().sub_paths;
+        for point in &container.mount_points {
+            let volume = definition.volume(&point.source_volume);
+            let source = volume.map_or("", |volume| volume.host_path().unwrap_or(&volume.name));
             all.push(Mount {
-                container: text(&container["name"]).to_owned(),
-                path: path.trim_end_matches('/').to_owned(),
-                source: host
-                    .unwrap_or(text(&volume["name"]))
-                    .trim_end_matches('/')
-                    .to_owned(),
-                sub_path: sub_paths.get(path).cloned(),
-                storage: match point["readOnly"] == true {
-                    _ if is_sticky(volume) => Storage::Sticky,
-                    false if is_outside => Storage::Outside,
+                container: container.name.clone(),
+                path: point.container_path.trim_end_matches('/').to_owned(),
+                source: source.trim_end_matches('/').to_owned(),
+                sub_path: sub_paths.get(&point.container_path).cloned(),
+                storage: match volume {
+                    Some(volume) if volume.has_sticky_label() => Storage::Sticky,
+                    Some(volume) if !point.read_only && outlasts_task(volume) => Storage::Outside,
                     _ => Storage::Disposable,
                 },
             });
@@ -117,12 +103,22 @@ pub(super) fn of(definition: &Value) -> Vec<Mount> {
     all
 }
 
+fn outlasts_task(volume: &task_definition::Volume) -> bool {
+    if let Some(path) = volume.host_path() {
+        return !is_system_path(Path::new(path));
+    }
+    let kind = volume
+        .docker()
+        .and_then(|docker| docker.driver_opts.get("type"));
+    volume.is_shared() && kind.is_none_or(|kind| kind != "tmpfs")
+}
+
 /// The mounts of `running` that give each task an empty volume of its own, and that `wanted` turns into sticky volumes.
-pub(super) fn made_sticky(running: &Value, wanted: &Value) -> Vec<Mount> {
+pub(super) fn made_sticky(running: &TaskDefinition, wanted: &TaskDefinition) -> Vec<Mount> {
     let is_of_task = |mount: &Mount| {
-        items(&running["volumes"]).iter().any(|volume| {
-            volume["name"] == mount.source && volume["dockerVolumeConfiguration"].is_null()
-        })
+        running
+            .volume(&mount.source)
+            .is_some_and(|volume| volume.docker().is_none())
     };
     let new_mounts = of(wanted);
     let becomes_sticky = |old: &Mount| {
@@ -246,7 +242,7 @@ pub(super) fn hidden(
 }
 
 impl Project {
-    fn record_mounts(&mut self, definition: &Value) {
+    fn record_mounts(&mut self, definition: &TaskDefinition) {
         self.mounts
             .retain(|it| containers(definition).all(|name| name != it.container));
         self.mounts.extend(
@@ -265,8 +261,8 @@ impl Project {
         let running = self
             .services(state)
             .filter_map(|it| state.definition(&it.primary()?.definition));
-        for definition in Vec::from_iter(running.map(document)) {
-            self.record_mounts(&definition);
+        for definition in Vec::from_iter(running) {
+            self.record_mounts(definition.parsed());
         }
         for (name, volume) in &mut self.volumes {
             volume.had_data = volume.had_data || has_data(state, &self.cluster, name);
@@ -286,7 +282,7 @@ impl Project {
                 .definitions_of(family)
                 .filter(|it| !is_foreign && tag(&it.tags, PROJECT_TAG) == Some(&name));
             if let Some(newest) = own.max_by_key(|it| it.id.revision) {
-                self.record_mounts(&document(newest));
+                self.record_mounts(newest.parsed());
             }
         }
         self.record_volumes(state);
@@ -294,7 +290,7 @@ impl Project {
 }
 
 impl Pass<'_> {
-    pub(super) fn record_mounts(&mut self, definition: &Value) {
+    pub(super) fn record_mounts(&mut self, definition: &TaskDefinition) {
         self.project.record_mounts(definition);
     }
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::State;
 use quorate_core::table::RowKey;
+use quorate_operations as api;
+use quorate_operations::project::{PROJECT_TAG, Service};
 use quorate_resources::cloudmap::{self, ALIAS_TAG_PREFIX, Namespace, STABLE_ADDRESS_TAG};
 use quorate_resources::route53::HostedZone;
-use quorate_responses::project::{PROJECT_TAG, Service};
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Record, Resource as _};
-use serde_json::json;
 
 use super::network::Network;
 use super::pass::{Flow, Pass};
@@ -85,7 +85,8 @@ impl Pass<'_> {
         Record::referring(&self.steps.state, &RowKey::new(Namespace::KIND, &id)).collect()
     }
 
-    pub(super) fn ensure_names(&mut self, network: &Network) -> Flow {
+    /// Finds or creates the project's namespace, and returns its id.
+    fn ensure_namespace(&mut self, network: &Network) -> Flow<String> {
         let domain = self.project.domain();
         if namespace(&self.steps.state, &self.project).is_none() {
             if !ownership::may_assign(self.steps.cx)
@@ -93,14 +94,20 @@ impl Pass<'_> {
             {
                 return Err(self.taken(&format!("DNS domain {other}, which overlaps {domain},")));
             }
-            self.steps.write(
-                "servicediscovery:CreatePrivateDnsNamespace",
-                json!({"Name": domain, "Vpc": network.vpc, "Description": PROJECT_TAG}),
-            )?;
+            self.steps
+                .write(&api::cloudmap::CreatePrivateDnsNamespace {
+                    name: domain.clone(),
+                    vpc: network.vpc.clone(),
+                    description: PROJECT_TAG.to_owned(),
+                })?;
         }
-        let namespace = self
-            .own_namespace()
-            .ok_or_else(|| self.taken(&format!("Cloud Map namespace {domain}")))?;
+        self.own_namespace()
+            .ok_or_else(|| self.taken(&format!("Cloud Map namespace {domain}")))
+    }
+
+    pub(super) fn ensure_names(&mut self, network: &Network) -> Flow {
+        let namespace = self.ensure_namespace(network)?;
+        let domain = self.project.domain();
         let entries = self.entries();
         for (service, name) in self
             .selected()
@@ -109,11 +116,10 @@ impl Pass<'_> {
         {
             self.commit_if_full()?;
             let wanted = tags_of(service, network);
-            let tags = Vec::from_iter(
-                wanted
-                    .iter()
-                    .map(|(key, value)| json!({"Key": key, "Value": value})),
-            );
+            let tags = Vec::from_iter(wanted.iter().map(|(key, value)| api::cloudmap::Tag {
+                key: key.clone(),
+                value: value.clone(),
+            }));
             let arn = if let Some(found) = entries.iter().find(|it| it.data.name == name) {
                 let arn = found.data.arn.clone();
                 let stale =
@@ -121,10 +127,10 @@ impl Pass<'_> {
                         key.starts_with(ALIAS_TAG_PREFIX) && !wanted.contains_key(*key)
                     }));
                 if !stale.is_empty() {
-                    self.steps.write(
-                        "servicediscovery:UntagResource",
-                        json!({"ResourceARN": arn, "TagKeys": stale}),
-                    )?;
+                    self.steps.write(&api::cloudmap::UntagResource {
+                        resource_arn: arn.clone(),
+                        tag_keys: stale.iter().map(ToString::to_string).collect(),
+                    })?;
                 }
                 if !stale.is_empty()
                     || wanted
@@ -132,16 +138,26 @@ impl Pass<'_> {
                         .any(|(key, value)| tag(&found.tags, key) != Some(value))
                 {
                     self.list("update", "name", &format!("{name}.{domain}"));
-                    self.steps.write(
-                        "servicediscovery:TagResource",
-                        json!({"ResourceARN": arn, "Tags": tags}),
-                    )?;
+                    self.steps.write(&api::cloudmap::TagResource {
+                        resource_arn: arn.clone(),
+                        tags,
+                    })?;
                 }
                 arn
             } else {
                 self.list("create", "name", &format!("{name}.{domain}"));
-                let body = json!({"Name": name, "Tags": tags, "NamespaceId": namespace, "DnsConfig": {"DnsRecords": [{"Type": "A", "TTL": TTL_S}]}});
-                self.create("servicediscovery:CreateService", body, "/Service/Arn")?
+                let request = api::cloudmap::CreateService {
+                    name,
+                    tags,
+                    namespace_id: namespace.clone(),
+                    dns_config: Some(api::cloudmap::DnsConfig {
+                        dns_records: vec![api::cloudmap::DnsRecord {
+                            r#type: "A".into(),
+                            ttl: TTL_S,
+                        }],
+                    }),
+                };
+                self.steps.call(&request)?.service.arn
             };
             self.project
                 .attachments
@@ -165,17 +181,14 @@ impl Pass<'_> {
                 "name",
                 &format!("{}.{}", entry.data.name, self.project.domain()),
             );
-            self.steps.remove(
-                "servicediscovery:DeleteService",
-                json!({"Id": entry.data.id}),
-            );
+            self.steps
+                .remove(&api::cloudmap::DeleteService { id: entry.data.id });
         }
     }
 
     pub(super) fn remove_namespace(&mut self) {
         if let Some(id) = self.own_namespace() {
-            self.steps
-                .remove("servicediscovery:DeleteNamespace", json!({"Id": id}));
+            self.steps.remove(&api::cloudmap::DeleteNamespace { id });
         }
     }
 }

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use quorate_core::State;
 use quorate_core::table::RowKey;
+use quorate_operations as api;
+use quorate_operations::project::PROJECT_TAG;
 use quorate_resources::ec2::{SecurityGroup, Subnet, Vpc};
-use quorate_responses::project::PROJECT_TAG;
 use quorate_services_base::records::{Record, Resource as _};
-use serde_json::json;
 
 use super::pass::{Flow, Pass};
 use super::row::Project;
@@ -76,12 +76,18 @@ impl Pass<'_> {
     }
 
     pub(super) fn create_vpc(&mut self, tags: &[(&str, &str)]) -> Flow<String> {
-        let tags = Vec::from_iter(
-            tags.iter()
-                .map(|(key, value)| json!({"Key": key, "Value": value})),
-        );
-        let body = json!({"CidrBlock": CIDR, "TagSpecifications": [{"ResourceType": "vpc", "Tags": tags}]});
-        self.create("ec2:CreateVpc", body, "/Vpc/VpcId")
+        let tags = Vec::from_iter(tags.iter().map(|(key, value)| api::ec2::Tag {
+            key: (*key).to_owned(),
+            value: (*value).to_owned(),
+        }));
+        let request = api::ec2::CreateVpc {
+            cidr_block: CIDR.to_owned(),
+            tag_specifications: vec![api::ec2::TagSpecification {
+                resource_type: "vpc".into(),
+                tags,
+            }],
+        };
+        Ok(self.steps.call(&request)?.vpc.vpc_id)
     }
 
     pub(super) fn ensure_network(&mut self) -> Flow<Network> {
@@ -104,11 +110,16 @@ impl Pass<'_> {
         };
         let subnet = match self.subnet(&vpc) {
             Some(found) => found.data.subnet_id,
-            None => self.create(
-                "ec2:CreateSubnet",
-                json!({"VpcId": vpc, "CidrBlock": CIDR}),
-                "/Subnet/SubnetId",
-            )?,
+            None => {
+                self.steps
+                    .call(&api::ec2::CreateSubnet {
+                        vpc_id: vpc.clone(),
+                        cidr_block: CIDR.to_owned(),
+                        ..Default::default()
+                    })?
+                    .subnet
+                    .subnet_id
+            }
         };
         let mut network = Network {
             vpc,
@@ -123,12 +134,13 @@ impl Pass<'_> {
     pub(super) fn remove_network(&mut self, vpc: &str) {
         self.remove_namespace();
         if let Some(subnet) = self.subnet(vpc) {
-            self.steps.remove(
-                "ec2:DeleteSubnet",
-                json!({"SubnetId": subnet.data.subnet_id}),
-            );
+            self.steps.remove(&api::ec2::DeleteSubnet {
+                subnet_id: subnet.data.subnet_id,
+            });
         }
         self.list("remove", "network", &self.project.name.clone());
-        self.steps.remove("ec2:DeleteVpc", json!({"VpcId": vpc}));
+        self.steps.remove(&api::ec2::DeleteVpc {
+            vpc_id: vpc.to_owned(),
+        });
     }
 }

@@ -9,14 +9,13 @@ use quorate_core::documents::Document;
 use quorate_core::ids::{ClusterName, TaskId};
 use quorate_core::restoration::Restoration;
 use quorate_core::table::RowKey;
-use quorate_responses::project::{
+use quorate_operations::project::{
     Action, Change, Condition, Dependency, Service, Specification, Stage, Status,
 };
 use quorate_services_base::access::{self, Author};
 use quorate_services_base::context::{Caller, Context, Intent};
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Changes, Record};
-use serde_json::Value;
 
 use super::row::{History, Phase, Project, history};
 use super::{invalid, progress};
@@ -373,16 +372,6 @@ impl<'a> Pass<'a> {
         let place = self.changes.len();
         self.changes.push(Change::new(action, kind, name));
         &mut self.changes[place].details
-    }
-
-    /// Calls an operation, and returns the text at a JSON pointer of its response.
-    pub(super) fn create(&mut self, target: &str, body: Value, pointer: &str) -> Flow<String> {
-        let response: Value = self.steps.call(target, body)?;
-        Ok(response
-            .pointer(pointer)
-            .and_then(Value::as_str)
-            .unwrap_or_default()
-            .to_owned())
     }
 
     pub(super) fn taken(&self, what: &str) -> Stop {

@@ -1,14 +1,14 @@
 //! Publishes a project's ports. The project gets one network load balancer, with a listener and a target group for each port.
 
 use quorate_core::State;
+use quorate_operations as api;
+use quorate_operations::project::{ADDRESS_IN_USE, Endpoint, Port, Service, Specification};
 use quorate_resources::elbv2::{
     ADDRESS_TAG, CLIENT_ADDRESS_ATTRIBUTE, IDLE_TIMEOUT_ATTRIBUTE, Listener, LoadBalancer,
     SHARED_BALANCER, TargetGroup, forwarded,
 };
-use quorate_responses::project::{ADDRESS_IN_USE, Endpoint, Port, Service, Specification};
 use quorate_services_base::records::Record;
 use quorate_services_base::request::error;
-use serde_json::json;
 
 use super::network::Network;
 use super::pass::{Flow, Pass};
@@ -128,12 +128,19 @@ impl Pass<'_> {
         } else {
             let name = balancer_name(&self.project);
             self.list("create", "load balancer", &name);
-            let body = json!({"Name": name, "Type": "network", "Subnets": [network.subnet]});
-            self.create(
-                "elasticloadbalancing:CreateLoadBalancer",
-                body,
-                "/LoadBalancers/0/LoadBalancerArn",
-            )?
+            let request = api::elbv2::CreateLoadBalancer {
+                name: name.clone(),
+                r#type: "network".into(),
+                subnets: vec![network.subnet.clone()],
+                ..Default::default()
+            };
+            self.steps
+                .call(&request)?
+                .load_balancers
+                .pop()
+                .unwrap_or_default()
+                .value
+                .load_balancer_arn
         };
         let attached = found.map(|it| it.security_groups).unwrap_or_default();
         if let Some(group) = network
@@ -144,10 +151,10 @@ impl Pass<'_> {
             if !attached.is_empty() {
                 return Err(invalid("Publishing a port on one address would open the project's load balancer to everyone, but you have attached your own security groups to it. Publish the port without the address.").into());
             }
-            self.steps.write(
-                "elasticloadbalancing:SetSecurityGroups",
-                json!({"LoadBalancerArn": arn, "SecurityGroups": [group]}),
-            )?;
+            self.steps.write(&api::elbv2::SetSecurityGroups {
+                load_balancer_arn: arn.clone(),
+                security_groups: vec![group.clone()],
+            })?;
         }
         Ok(arn)
     }
@@ -172,15 +179,19 @@ impl Pass<'_> {
             let group = if let Some(found) = found {
                 found.target_group_arn.clone()
             } else {
-                let body = json!({
-                    "Name": name, "Protocol": port.protocol.to_uppercase(), "Port": port.published, "TargetType": "ip", "VpcId": network.vpc,
-                    "HealthCheckPort": checked_port(service, port), "HealthCheckIntervalSeconds": 10, "HealthyThresholdCount": 2, "UnhealthyThresholdCount": 3,
-                });
-                self.create(
-                    "elasticloadbalancing:CreateTargetGroup",
-                    body,
-                    "/TargetGroups/0/TargetGroupArn",
-                )?
+                let request = api::elbv2::CreateTargetGroup {
+                    name: name.clone(),
+                    protocol: port.protocol.to_uppercase(),
+                    port: Some(port.published.into()),
+                    target_type: "ip".into(),
+                    vpc_id: network.vpc.clone(),
+                    health_check_port: checked_port(service, port),
+                    health_check_interval_seconds: Some(10),
+                    healthy_threshold_count: Some(2),
+                    unhealthy_threshold_count: Some(3),
+                    ..Default::default()
+                };
+                ingress::create_group(&mut self.steps, &request)?
             };
             let is_reconfigured = self.configure_port_group(service, &group, found.is_none())?;
             let is_served = |it: &Listener| {
@@ -278,14 +289,27 @@ impl Pass<'_> {
         for old in replaced {
             self.delete_listener(old)?;
         }
-        let body = json!({
-            "LoadBalancerArn": balancer, "Port": port.published, "Protocol": port.protocol.to_uppercase(),
-            "DefaultActions": [{"Type": "forward", "TargetGroupArn": group}],
-            "Tags": port.address.map(|address| json!([{"Key": ADDRESS_TAG, "Value": address}])),
-        });
-        Ok(self
-            .steps
-            .write("elasticloadbalancing:CreateListener", body)?)
+        let body = api::elbv2::CreateListener {
+            load_balancer_arn: balancer.to_owned(),
+            port: Some(port.published.into()),
+            protocol: port.protocol.to_uppercase(),
+            default_actions: vec![api::elbv2::Action {
+                r#type: "forward".into(),
+                target_group_arn: group.to_owned(),
+                ..Default::default()
+            }],
+            tags: port
+                .address
+                .map(|address| {
+                    vec![api::elbv2::Tag {
+                        key: ADDRESS_TAG.to_owned(),
+                        value: address.to_string(),
+                    }]
+                })
+                .unwrap_or_default(),
+            ..Default::default()
+        };
+        Ok(self.steps.write(&body)?)
     }
 
     /// Deletes the listeners that the specification no longer publishes, if `is_due` holds for their port. A listener that a user has
@@ -313,10 +337,10 @@ impl Pass<'_> {
 
     fn delete_listener(&mut self, listener: &Listener) -> Flow {
         self.check_port_user(listener)?;
-        let body = json!({"ListenerArn": listener.listener_arn});
-        Ok(self
-            .steps
-            .write("elasticloadbalancing:DeleteListener", body)?)
+        let body = api::elbv2::DeleteListener {
+            listener_arn: listener.listener_arn.clone(),
+        };
+        Ok(self.steps.write(&body)?)
     }
 
     pub(super) fn prune_ports(&mut self) -> Flow {
@@ -325,10 +349,9 @@ impl Pass<'_> {
             balancer(&self.steps.state, &self.project).filter(|_| self.own_listeners().is_empty())
         {
             self.list("remove", "load balancer", &balancer.data.load_balancer_name);
-            self.steps.write(
-                "elasticloadbalancing:DeleteLoadBalancer",
-                json!({"LoadBalancerArn": balancer.data.load_balancer_arn}),
-            )?;
+            self.steps.write(&api::elbv2::DeleteLoadBalancer {
+                load_balancer_arn: balancer.data.load_balancer_arn.clone(),
+            })?;
         }
         let wanted = Vec::from_iter(
             published(&self.specification.services)
@@ -340,10 +363,9 @@ impl Pass<'_> {
             .iter()
             .filter(|it| !wanted.contains(&it.target_group_name))
         {
-            self.steps.remove(
-                "elasticloadbalancing:DeleteTargetGroup",
-                json!({"TargetGroupArn": group.target_group_arn}),
-            );
+            self.steps.remove(&api::elbv2::DeleteTargetGroup {
+                target_group_arn: group.target_group_arn.clone(),
+            });
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use quorate_core::state::health::{is_healthy, unhealthy_at};
 use quorate_core::state::{
     self, Deployment, Health, Rollout, ServiceStatus, StopCode, Task, TaskStatus,
 };
+use quorate_operations::project::{Service, Stage};
 use quorate_resources::profile::NEWER_DATA_ADVICE;
-use quorate_responses::project::{Service, Stage};
 use quorate_services_base::context::Context;
 use serde::{Deserialize, Serialize};
 

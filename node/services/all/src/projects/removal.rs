@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::state::{CopyStatus, DefinitionStatus, ServiceStatus};
-use quorate_responses::project::PROJECT_TAG;
+use quorate_operations as api;
+use quorate_operations::project::PROJECT_TAG;
 use quorate_services_base::access::{check, on_cluster};
 use quorate_services_base::ownership;
-use serde_json::json;
 
 use super::pass::{Flow, Pass};
 use super::row::History;
@@ -65,10 +65,11 @@ impl Pass<'_> {
             stopping.push(name.to_owned());
             if found.status == ServiceStatus::Active {
                 self.list("remove", "service", name);
-                self.steps.write(
-                    "ecs:DeleteService",
-                    json!({"cluster": found.key.cluster, "service": name, "force": true}),
-                )?;
+                self.steps.write(&api::ecs::DeleteService {
+                    cluster: found.key.cluster.to_string(),
+                    service: name.to_owned(),
+                    force: true,
+                })?;
                 for (url, group) in domains::routes_to(state, found) {
                     if !self.project.domains.contains_key(&url) && self.is_only_user(&group, name) {
                         self.remove_domain(&url, &group);
@@ -130,10 +131,9 @@ impl Pass<'_> {
             );
             for revision in &own {
                 self.commit_if_full()?;
-                self.steps.remove(
-                    "ecs:DeregisterTaskDefinition",
-                    json!({"taskDefinition": revision.id.to_string()}),
-                );
+                self.steps.remove(&api::ecs::DeregisterTaskDefinition {
+                    task_definition: revision.id.to_string(),
+                });
             }
             if !own.is_empty() {
                 self.list("remove", "task definition", family.as_str());
@@ -209,10 +209,12 @@ impl Pass<'_> {
         else {
             return Ok(());
         };
-        self.steps.write(
-            "quorate:ReleaseVolume",
-            json!({"cluster": cluster, "name": name}),
-        )?;
+        self.steps
+            .write(&api::admin::ReleaseVolume(api::admin::VolumeRequest {
+                cluster: Some(cluster.to_string()),
+                name: name.to_owned(),
+                ..Default::default()
+            }))?;
         let copies = self
             .steps
             .state
@@ -223,8 +225,14 @@ impl Pass<'_> {
             .iter()
             .any(|it| it.is(name, generation) && it.status == CopyStatus::Present)
         {
-            let body = json!({"cluster": cluster, "name": name, "containerInstance": instance.to_string(), "generation": generation});
-            self.steps.write("quorate:DeleteVolumeCopy", body)?;
+            let body = api::admin::DeleteVolumeCopy(api::admin::VolumeRequest {
+                cluster: Some(cluster.to_string()),
+                name: name.to_owned(),
+                container_instance: instance.to_string(),
+                generation: Some(generation),
+                ..Default::default()
+            });
+            self.steps.write(&body)?;
         }
         Ok(())
     }

@@ -7,12 +7,10 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::privileges::host_access;
 use quorate_core::state::ServiceStatus;
-use quorate_resources::extensions::SEED_LABEL;
+use quorate_operations::project::{Action, Directory, Service, Variable};
 use quorate_resources::stateful::{RouteCheck, Stateful, split_volume_name};
-use quorate_responses::project::{Action, Directory, Service, Variable};
-use quorate_services_base::json::{items, text};
-use quorate_services_base::records::{Record, object};
-use serde_json::Value;
+use quorate_resources::task_definition::TaskDefinition;
+use quorate_services_base::records::Record;
 
 use super::definition::Wanted;
 use super::directories::unwritten_seed;
@@ -23,8 +21,8 @@ use super::row::{Checkout, Project};
 use super::services::{can_become, is_stateful};
 
 /// The image's name without its registry, tag and digest.
-fn image_name(definition: &Value) -> &str {
-    let image = text(&definition["containerDefinitions"][0]["image"]);
+fn image_name(definition: &TaskDefinition) -> &str {
+    let image = &definition.main().image;
     image
         .rsplit('/')
         .next()
@@ -44,7 +42,7 @@ impl Pass<'_> {
         for service in self.selected() {
             let wanted = self.wanted(service)?;
             super::validate::new_images(self.steps.cx, &self.project.name, service, &wanted)?;
-            if is_up && !wanted.running.is_null() {
+            if is_up && !wanted.is_first() {
                 risks.extend(self.blanked_values(service, &wanted));
                 risks.extend(self.emptied_mounts(&wanted));
                 risks.extend(self.newly_public(service));
@@ -69,10 +67,14 @@ impl Pass<'_> {
                     .into_iter()
                     .filter_map(|it| self.other_image(it)),
             );
-            risks.extend(self.inherited_data().filter(|_| !removes_orphans));
             risks.extend(self.moved_domains());
-            risks.extend(self.orphans().filter(|_| !removes_orphans));
-            risks.extend(self.missing_inputs().into_iter().filter(|_| is_changed));
+            if !removes_orphans {
+                risks.extend(self.inherited_data());
+                risks.extend(self.orphans());
+            }
+            if is_changed {
+                risks.extend(self.missing_inputs());
+            }
             risks.extend(self.unsent_edits());
         }
         Ok(risks)
@@ -122,11 +124,12 @@ impl Pass<'_> {
         let task = state.replica_task(found, index)?;
         let show = |check: &RouteCheck| format!("{}{}", check.port, check.path);
         let old = show(state.definition(&task.definition)?.route_check()?);
-        let labels = items(&wanted.definition["containerDefinitions"])
+        let labels = wanted
+            .definition
+            .container_definitions
             .iter()
-            .filter_map(|it| it["dockerLabels"].as_object())
-            .flatten()
-            .map(|(name, value)| (name.as_str(), text(value)));
+            .flat_map(|container| &container.docker_labels)
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         let new = Stateful::parse(labels).ok()?.and_then(|it| it.route_check);
         let change = match new.as_ref().map(show) {
             Some(new) if new == old => return None,
@@ -150,7 +153,7 @@ impl Pass<'_> {
             .find(|it| it.origin.is_same_checkout(&self.specification.origin))
     }
 
-    fn hidden_data(&self, definitions: &[Value]) -> Vec<String> {
+    fn hidden_data(&self, definitions: &[TaskDefinition]) -> Vec<String> {
         let state = self.steps.cx.state;
         let Project {
             cluster,
@@ -328,15 +331,8 @@ impl Pass<'_> {
 
     /// Finds the mounted files and read-only directories that have content in the cluster, and none on the submitter's machine.
     fn emptied_mounts(&self, wanted: &Wanted) -> Vec<String> {
-        let seed = |definition: &Value, name: &str| {
-            let volume = items(&definition["volumes"])
-                .iter()
-                .find(|it| it["name"] == name)?;
-            volume["dockerVolumeConfiguration"]["labels"][SEED_LABEL]
-                .as_str()
-                .map(str::to_owned)
-        };
-        let running = members(&wanted.running);
+        let seed =
+            |definition: &TaskDefinition, name: &str| definition.volume(name)?.seed().cloned();
         let before = mounts::of(&wanted.running);
         let emptied = |new: Mount| {
             let directory = self
@@ -344,10 +340,15 @@ impl Pass<'_> {
                 .directories
                 .get(&new.source)
                 .filter(|it| it.is_empty)?;
-            let was_file = running.contains_key(
-                &["containerDefinitions", &new.container, "secrets", &new.path].map(str::to_owned)
-                    [..],
-            );
+            let was_file = wanted
+                .running
+                .container(&new.container)
+                .is_some_and(|container| {
+                    container
+                        .secrets
+                        .iter()
+                        .any(|secret| secret.name == new.path)
+                });
             let old = before.iter().find(|it| {
                 (&it.container, &it.path) == (&new.container, &new.path)
                     && it.storage == Storage::Disposable
@@ -535,8 +536,8 @@ pub(super) fn missing_files<'a>(earlier: &'a Checkout, files: &BTreeSet<String>)
 /// Someone with fewer permissions may have added the kept members, which must not gain access to the host unnoticed.
 fn gained_host_access(service: &Service, wanted: &Wanted) -> Option<String> {
     let kept = merge::name(wanted.kept.first()?);
-    let before = host_access(&object(&wanted.running));
-    let gained = host_access(&object(&wanted.definition))
+    let before = host_access(&wanted.running);
+    let gained = host_access(&wanted.definition)
         .into_iter()
         .find(|it| !before.contains(it))?;
     Some(format!(

@@ -3,15 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::ids::{ClusterName, DefinitionId, DeploymentId, ServiceKey, TaskId};
-use quorate_core::state::{ImagePin, Service, ServiceStatus, TaskDefinition};
+use quorate_core::state::{ImagePin, RegisteredDefinition, Service, ServiceStatus};
 use quorate_core::table::RowKey;
 use quorate_core::{Millis, State};
-use quorate_responses::project::{
+use quorate_operations as api;
+use quorate_operations::project::{
     Action, Origin, PROJECT_TAG, Specification, Status, Variable, Version,
 };
 use quorate_services_base::records::{Record, Resource};
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::mounts::Mount;
 use super::progress::Progress;
@@ -180,8 +181,14 @@ pub(super) struct Route {
 }
 
 impl Attachments {
-    pub(super) fn network_configuration(&self) -> Value {
-        json!({"awsvpcConfiguration": {"subnets": [self.subnet], "securityGroups": self.security_groups, "assignPublicIp": "DISABLED"}})
+    pub(super) fn network_configuration(&self) -> api::ecs::NetworkConfiguration {
+        api::ecs::NetworkConfiguration {
+            awsvpc_configuration: Some(api::ecs::AwsVpcConfiguration {
+                subnets: vec![self.subnet.clone()],
+                security_groups: self.security_groups.clone(),
+                assign_public_ip: "DISABLED".into(),
+            }),
+        }
     }
 }
 
@@ -277,7 +284,11 @@ impl Project {
     }
 
     /// The task definition of a service's newest deployment.
-    pub(super) fn running<'a>(&self, state: &'a State, family: &str) -> Option<&'a TaskDefinition> {
+    pub(super) fn running<'a>(
+        &self,
+        state: &'a State,
+        family: &str,
+    ) -> Option<&'a RegisteredDefinition> {
         let service = self
             .service(state, family)
             .filter(|it| self.has(it) && it.status == ServiceStatus::Active)?;

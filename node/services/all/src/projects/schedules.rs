@@ -2,20 +2,33 @@
 
 use std::collections::BTreeSet;
 
-use quorate_responses::admin::{DEFAULT_SCHEDULER_ROLE, TaskScheduleRequest, scheduler_role};
-use quorate_responses::project::{Schedule, Service};
+use quorate_operations as api;
+use quorate_operations::Request;
+use quorate_operations::admin::{DEFAULT_SCHEDULER_ROLE, TaskScheduleRequest, scheduler_role};
+use quorate_operations::project::{Schedule, Service};
+use quorate_resources::events;
 use quorate_services_automation::scheduler::schedules;
 use quorate_services_base::ownership;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_identity::iam::presets::create_scheduler_role;
-use serde_json::{Value, json};
 
 use super::invalid;
 use super::pass::{Flow, Pass};
 use crate::task_schedules;
 
+/// The overrides with which a schedule runs its own command.
+fn overrides(service: &Service, schedule: &Schedule) -> Option<api::ecs::TaskOverride> {
+    let container = api::ecs::ContainerOverride {
+        name: service.definition.main().name.clone(),
+        command: schedule.command.clone(),
+        environment: Vec::new(),
+    };
+    (!schedule.command.is_empty()).then(|| api::ecs::TaskOverride {
+        container_overrides: vec![container],
+    })
+}
+
 fn request(service: &Service, schedule: &Schedule) -> TaskScheduleRequest {
-    let container = json!({"name": service.definition["containerDefinitions"][0]["name"], "command": schedule.command});
     TaskScheduleRequest {
         name: schedule.name.clone(),
         task_definition: service.family.clone(),
@@ -29,29 +42,29 @@ fn request(service: &Service, schedule: &Schedule) -> TaskScheduleRequest {
         overlap: Some("skip".to_owned()),
         time_limit: schedule.time_limit_s.map(|seconds| format!("{seconds}s")),
         retries: schedule.retries,
-        overrides: (!schedule.command.is_empty())
-            .then(|| json!({"containerOverrides": [container]})),
+        overrides: overrides(service, schedule)
+            .as_ref()
+            .map(quorate_resources::without_nulls),
         ..TaskScheduleRequest::default()
     }
 }
 
-/// What the file decides in a schedule.
-fn content(schedule: &Value) -> [&Value; 5] {
-    let target = &schedule["Target"];
-    [
-        &schedule["ScheduleExpression"],
-        &schedule["ScheduleExpressionTimezone"],
-        &target["Arn"],
-        &target["Input"],
-        &target["EcsParameters"]["Tags"],
-    ]
+/// Whether a stored schedule agrees with `wanted` in all that the file decides.
+fn is_current(stored: &events::Schedule, wanted: &api::scheduler::CreateSchedule) -> bool {
+    let tags =
+        |target: &events::Target| target.ecs_parameters.as_ref().map(|task| task.tags.clone());
+    stored.schedule_expression == wanted.schedule_expression
+        && stored.schedule_expression_timezone == wanted.schedule_expression_timezone
+        && stored.target.arn == wanted.target.arn
+        && stored.target.input == wanted.target.input
+        && tags(&stored.target) == tags(&wanted.target)
 }
 
 impl Pass<'_> {
-    fn stored_schedule(&self, name: &str) -> Option<Value> {
+    fn stored_schedule(&self, name: &str) -> Option<events::Schedule> {
         let found =
             Record::<schedules::Schedule>::get(&self.steps.state, &format!("default/{name}"))?;
-        Some(json!(found.data.settings))
+        Some(found.data.settings)
     }
 
     /// Deletes the schedules that have left the file. A run that has a task goes on.
@@ -67,8 +80,10 @@ impl Pass<'_> {
             if is_selected && wanted.all(|it| it.name != name) {
                 self.commit_if_full()?;
                 self.list("remove", "schedule", &name);
-                self.steps
-                    .remove("scheduler:DeleteSchedule", json!({"Name": name}));
+                self.steps.remove(&api::scheduler::DeleteSchedule {
+                    name: name.clone(),
+                    ..Default::default()
+                });
                 self.project.schedules.remove(&name);
             }
         }
@@ -94,42 +109,48 @@ impl Pass<'_> {
         }
         let request = request(service, schedule);
         let role = self.ensure_scheduler_role()?;
-        let mut body = task_schedules::schedule(
+        let wanted = task_schedules::schedule(
             &self.steps.current(),
             &self.project.cluster,
             &request,
             Some(&service.family),
             &role,
         )?;
-        if stored
-            .as_ref()
-            .is_some_and(|it| content(it) == content(&body))
-        {
+        if stored.as_ref().is_some_and(|it| is_current(it, &wanted)) {
             return Ok(());
         }
-        self.check_may_run(service, &request)?;
+        self.check_may_run(service, schedule)?;
         self.list(
             if stored.is_some() { "update" } else { "create" },
             "schedule",
             name,
         )
         .push(format!("runs {} at {}", service.name, schedule.cron));
-        // A schedule that was paused stays paused.
-        body["State"] = stored.as_ref().map(|it| it["State"].clone()).into();
-        let target = if stored.is_some() {
-            "scheduler:UpdateSchedule"
-        } else {
-            "scheduler:CreateSchedule"
+        let written = match stored {
+            // A schedule that was paused stays paused.
+            Some(stored) => self
+                .steps
+                .write_unless_denied(&api::scheduler::UpdateSchedule {
+                    state: stored.state.to_string(),
+                    name: wanted.name.clone(),
+                    schedule_expression: wanted.schedule_expression.clone(),
+                    schedule_expression_timezone: wanted.schedule_expression_timezone.clone(),
+                    flexible_time_window: api::scheduler::FlexibleTimeWindow {
+                        mode: "OFF".into(),
+                        ..Default::default()
+                    },
+                    target: wanted.target.clone(),
+                    ..Default::default()
+                }),
+            None => self.steps.write_unless_denied(&wanted),
         };
-        self.steps
-            .write_unless_denied(target, &body)
-            .map_err(|why| {
-                invalid(format!(
-                    "services.{}.x-quorate: {}",
-                    service.name,
-                    why.message()
-                ))
-            })?;
+        written.map_err(|why| {
+            invalid(format!(
+                "services.{}.x-quorate: {}",
+                service.name,
+                why.message()
+            ))
+        })?;
         self.project
             .schedules
             .insert(name.clone(), service.family.clone());
@@ -137,7 +158,7 @@ impl Pass<'_> {
     }
 
     /// A schedule does later what its submitter could do now with RunTask, so it needs no further permission.
-    fn check_may_run(&self, service: &Service, request: &TaskScheduleRequest) -> Flow {
+    fn check_may_run(&self, service: &Service, schedule: &Schedule) -> Flow {
         // Runs use the last completed deployment, which may have more rights than the version that is submitted.
         let state = self.steps.cx.state;
         let deployed = self
@@ -151,8 +172,13 @@ impl Pass<'_> {
             definitions.insert(service.family.clone());
         }
         for definition in definitions {
-            let body = json!({"cluster": self.project.cluster, "taskDefinition": definition, "overrides": request.overrides});
-            let (operation, input) = crate::steps::parse("ecs:RunTask", &body)?;
+            let body = api::ecs::RunTask {
+                cluster: self.project.cluster.to_string(),
+                task_definition: definition,
+                overrides: overrides(service, schedule),
+                ..Default::default()
+            };
+            let (operation, input) = crate::steps::parse(&body.to_call())?;
             self.steps.authorize(operation, &input)?;
         }
         Ok(())

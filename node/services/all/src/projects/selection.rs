@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
-use quorate_responses::project::{Service, Specification, Version};
-use quorate_services_base::json::{items, text};
+use quorate_operations::project::{Service, Specification, Version};
 
 use super::directories::Seeds;
 use super::invalid;
 use super::row::{History, Project};
 
 fn volume_names(service: &Service) -> impl Iterator<Item = &str> {
-    items(&service.definition["volumes"])
-        .iter()
-        .map(|it| text(&it["name"]))
+    service.definition.volumes.iter().map(|it| it.name.as_str())
 }
 
 fn drop_unused_directories(specification: &mut Specification) {

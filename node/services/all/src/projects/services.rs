@@ -3,16 +3,16 @@
 use quorate_core::Rejection;
 use quorate_core::documents::Scheduling;
 use quorate_core::state::{self, ServiceStatus};
-use quorate_resources::extensions::{self, COLOCATION_SUFFIX, Extensions};
+use quorate_operations::ecs;
+use quorate_operations::project::{PROJECT_TAG, Service};
+use quorate_resources::extensions::COLOCATION_SUFFIX;
 use quorate_resources::stateful;
-use quorate_responses::project::{PROJECT_TAG, Service};
-use quorate_services_base::json::{items, text};
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::ContainerDefinition;
 use quorate_services_base::records::Record;
 use quorate_services_ecs::ecs::rejection;
 use quorate_services_monitoring::autoscaling::targets::Target;
-use serde_json::{Map, Value, json};
 
-use super::definition::document;
 use super::pass::{Flow, Pass, Stop};
 use super::row::Member;
 use super::{groups, invalid, mounts};
@@ -30,43 +30,53 @@ pub(super) fn can_become(found: &state::Service, service: &Service) -> bool {
 }
 
 pub(super) fn is_stateful(service: &Service) -> bool {
-    items(&service.definition["containerDefinitions"])
+    service
+        .definition
+        .container_definitions
         .iter()
-        .any(|it| it["dockerLabels"][stateful::LABEL] == "true")
+        .any(|container| container.label(stateful::LABEL) == Some("true"))
 }
 
 /// The grace period of a service, which covers the `start_period` of its health checks.
 fn grace_s(service: &Service) -> u64 {
-    let start_period_s = |container: &Value| {
-        let options = Extensions::parse(container["dockerLabels"][extensions::LABEL].as_str());
-        options
+    let start_period_s = |container: &ContainerDefinition| {
+        container
+            .extensions()
             .health_timing
             .start_period_ms
             .map_or(0, |ms| u64::from(ms).div_ceil(1000))
     };
-    items(&service.definition["containerDefinitions"])
+    service
+        .definition
+        .container_definitions
         .iter()
         .map(start_period_s)
         .fold(GRACE_S, u64::max)
 }
 
-fn breaker(is_enabled: bool) -> Value {
-    json!({"enable": is_enabled, "rollback": is_enabled})
-}
-
-/// A service that was scaled up outside the file must not stop all its tasks at once.
-fn percentages(service: &Service, count: u64) -> Value {
-    match service.replicas {
-        None => json!({}),
-        Some(_) if service.stops_first && count <= 1 => {
-            json!({"minimumHealthyPercent": 0, "maximumPercent": 100})
-        }
-        Some(_) => json!({"minimumHealthyPercent": 100, "maximumPercent": 200}),
+fn breaker(is_enabled: bool) -> ecs::DeploymentCircuitBreaker {
+    ecs::DeploymentCircuitBreaker {
+        enable: is_enabled,
+        rollback: is_enabled,
     }
 }
 
-fn has_same_items(one: &Value, other: &Value) -> bool {
-    items(one).len() == items(other).len() && items(one).iter().all(|it| items(other).contains(it))
+/// A service that was scaled up outside the file must not stop all its tasks at once.
+fn percentages(service: &Service, count: u64) -> ecs::DeploymentConfiguration {
+    let (minimum, maximum) = match service.replicas {
+        None => return ecs::DeploymentConfiguration::default(),
+        Some(_) if service.stops_first && count <= 1 => (0, 100),
+        Some(_) => (100, 200),
+    };
+    ecs::DeploymentConfiguration {
+        minimum_healthy_percent: Some(minimum),
+        maximum_percent: Some(maximum),
+        ..Default::default()
+    }
+}
+
+fn has_same_items<T: PartialEq>(one: &[T], other: &[T]) -> bool {
+    one.len() == other.len() && one.iter().all(|item| other.contains(item))
 }
 
 impl Pass<'_> {
@@ -77,25 +87,25 @@ impl Pass<'_> {
     }
 
     /// The members of the service's newest revision, such as its load balancers.
-    fn revision(&self, service: &Service) -> Value {
+    fn revision(&self, service: &Service) -> ecs::ServiceRevision {
         let revision = self
             .existing(service)
             .and_then(|it| self.steps.state.revision(it.primary()?.id));
         revision
-            .map(|it| it.document.object().into())
+            .map(crate::steps::revision_members)
             .unwrap_or_default()
     }
 
     /// The entries of `loadBalancers` that the file has not set.
-    pub(super) fn foreign_targets(&self, service: &Service) -> Vec<Value> {
-        let mut all = items(&self.revision(service)["loadBalancers"]).to_vec();
+    pub(super) fn foreign_targets(&self, service: &Service) -> Vec<ecs::LoadBalancer> {
+        let mut all = self.revision(service).load_balancers;
         let of_ports = if all.is_empty() {
             Vec::new()
         } else {
             self.port_groups()
         };
         all.retain(|target| {
-            let group = text(&target["targetGroupArn"]);
+            let group = target.target_group_arn.as_str();
             let is_of_domain = self.project.domains.values().any(|it| it.group == group);
             !is_of_domain
                 && !self.is_retired(group)
@@ -105,7 +115,7 @@ impl Pass<'_> {
     }
 
     /// The service's network, load balancers and registry, as far as they differ from its newest revision.
-    fn changed_attachments(&self, service: &Service) -> Map<String, Value> {
+    fn changed_attachments(&self, service: &Service) -> ecs::UpdateService {
         let mut own = self
             .project
             .attachments
@@ -113,33 +123,35 @@ impl Pass<'_> {
             .cloned()
             .unwrap_or_default();
         let before = self.revision(service);
-        let container = &service.definition["containerDefinitions"][0]["name"];
-        let targets = own.targets.iter().map(|(group, port)| json!({"targetGroupArn": group, "containerName": container, "containerPort": port}));
-        let mut changed = Map::new();
-        changed.insert(
-            "loadBalancers".into(),
-            targets.chain(self.foreign_targets(service)).collect(),
-        );
-        changed.insert(
-            "serviceRegistries".into(),
-            own.registry
-                .iter()
-                .map(|arn| json!({"registryArn": arn}))
-                .collect(),
-        );
-        changed.retain(|member, value| !has_same_items(value, &before[member]));
-        let old_groups = &before["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"];
-        let added = items(old_groups)
+        let targets = own.targets.iter().map(|(group, port)| ecs::LoadBalancer {
+            target_group_arn: group.clone(),
+            container_name: service.definition.main().name.clone(),
+            container_port: Some((*port).into()),
+            ..Default::default()
+        });
+        let targets = Vec::from_iter(targets.chain(self.foreign_targets(service)));
+        let registries = Vec::from_iter(own.registry.iter().map(|arn| ecs::ServiceRegistry {
+            registry_arn: arn.clone(),
+            ..Default::default()
+        }));
+        let old_groups = before.network_configuration.security_groups();
+        let added = old_groups
             .iter()
-            .map(text)
             .filter(|id| !groups::is_of_any_project(&self.steps.state, id));
-        own.security_groups.extend(added.map(str::to_owned));
-        if service.has_own_address()
-            && (old_groups.is_null() || !has_same_items(&json!(own.security_groups), old_groups))
-        {
-            changed.insert("networkConfiguration".into(), own.network_configuration());
+        own.security_groups.extend(added.cloned());
+        let has_same_groups = !old_groups.is_empty()
+            && has_same_items(
+                &Vec::from_iter(own.security_groups.iter().cloned()),
+                old_groups,
+            );
+        ecs::UpdateService {
+            load_balancers: (!has_same_items(&targets, &before.load_balancers)).then_some(targets),
+            service_registries: (!has_same_items(&registries, &before.service_registries))
+                .then_some(registries),
+            network_configuration: (service.has_own_address() && !has_same_groups)
+                .then(|| own.network_configuration()),
+            ..Default::default()
         }
-        changed
     }
 
     pub(super) fn deploy_service(&mut self, service: &Service, is_forced: bool) -> Flow<Member> {
@@ -157,10 +169,10 @@ impl Pass<'_> {
             _ => {}
         }
         let definition = self.ensure_definition(service)?;
-        let mut body = Value::from(self.changed_attachments(service));
+        let mut body = self.changed_attachments(service);
         let before = found.as_ref().and_then(state::Service::primary);
         if self.existing(service).is_none() || before.is_none_or(|it| it.definition != definition) {
-            body["taskDefinition"] = self.steps.cx.arn_scope.definition(&definition).into();
+            body.task_definition = self.steps.cx.arn_scope.definition(&definition);
         }
         match &found {
             None => self.create_service(service, body)?,
@@ -186,75 +198,78 @@ impl Pass<'_> {
         &mut self,
         service: &Service,
         old: &state::Service,
-        body: Value,
+        body: ecs::UpdateService,
     ) -> Flow {
         let draining = Rejection::ServiceDraining(old.key.clone());
         let expected = rejection(&draining, &self.steps.state, self.steps.cx.arn_scope);
         match self.create_service(service, body) {
-            Err(Stop::Failed(error)) if error.message() == expected.message() => Ok(()),
+            Err(Stop::Failed(error)) if error == expected => Ok(()),
             other => other,
         }
     }
 
-    fn create_service(&mut self, service: &Service, mut body: Value) -> Flow {
-        let has_volumes = service.definition.get("volumes").is_some();
-        body["cluster"] = json!(self.project.cluster);
-        body["serviceName"] = json!(service.family);
-        body["schedulingStrategy"] = if service.replicas.is_some() {
-            "REPLICA"
-        } else {
-            "DAEMON"
-        }
-        .into();
-        body["desiredCount"] = json!(service.replicas);
-        body["enableExecuteCommand"] = true.into();
-        body["tags"] = json!([{"key": PROJECT_TAG, "value": self.project.name}]);
-        body["healthCheckGracePeriodSeconds"] = grace_s(service)
-            .max(if has_volumes && service.restarts_max().is_none() {
-                FIRST_GRACE_S
-            } else {
-                0
-            })
-            .into();
-        body["deploymentConfiguration"] =
-            percentages(service, service.replicas.unwrap_or(0).into());
-        // There is nothing to roll back to yet, and Compose keeps restarting a failing container.
-        body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(false);
+    /// `changes` has the task definition and the attachments.
+    fn create_service(&mut self, service: &Service, changes: ecs::UpdateService) -> Flow {
+        let is_slow_at_first =
+            !service.definition.volumes.is_empty() && service.restarts_max().is_none();
+        let request =
+            ecs::CreateService {
+                cluster: self.project.cluster.to_string(),
+                service_name: service.family.clone(),
+                task_definition: changes.task_definition,
+                load_balancers: changes.load_balancers.unwrap_or_default(),
+                service_registries: changes.service_registries.unwrap_or_default(),
+                network_configuration: changes.network_configuration,
+                scheduling_strategy: if service.replicas.is_some() {
+                    "REPLICA"
+                } else {
+                    "DAEMON"
+                }
+                .into(),
+                desired_count: service.replicas.map(u64::from),
+                enable_execute_command: true,
+                tags: vec![task_definition::Tag::new(PROJECT_TAG, &self.project.name)],
+                health_check_grace_period_seconds: Some(
+                    grace_s(service).max(if is_slow_at_first { FIRST_GRACE_S } else { 0 }),
+                ),
+                deployment_configuration: ecs::DeploymentConfiguration {
+                    // There is nothing to roll back to yet, and Compose keeps restarting a failing container.
+                    deployment_circuit_breaker: Some(breaker(false)),
+                    ..percentages(service, service.replicas.unwrap_or(0).into())
+                },
+                ..Default::default()
+            };
         if service.restarts_max().is_none() {
             self.project.without_breaker.insert(service.family.clone());
         }
         self.list("create", "service", &service.family);
-        Ok(self.steps.write("ecs:CreateService", body)?)
+        Ok(self.steps.write(&request)?)
     }
 
     fn update_service(
         &mut self,
         service: &Service,
         found: &state::Service,
-        mut body: Value,
+        mut body: ecs::UpdateService,
         is_forced: bool,
     ) -> Flow {
-        let labels = [
-            ("loadBalancers", "ports and domains"),
-            ("networkConfiguration", "networks"),
-            ("serviceRegistries", "name"),
+        let attachments = [
+            ("ports and domains", body.load_balancers.is_some()),
+            ("networks", body.network_configuration.is_some()),
+            ("name", body.service_registries.is_some()),
         ];
-        let mut details = Vec::from_iter(
-            labels
-                .iter()
-                .filter(|it| body.get(it.0).is_some())
-                .map(|it| format!("{}: changed", it.1)),
-        );
+        let changed = attachments.iter().filter(|(_, is_changed)| *is_changed);
+        let mut details = Vec::from_iter(changed.map(|(what, _)| format!("{what}: changed")));
         if let Some(count) = self
             .replicas(service, found)
             .filter(|it| *it != found.spec.desired_count)
         {
             details.push(format!("replicas: {} -> {count}", found.spec.desired_count));
-            body["desiredCount"] = count.into();
+            body.desired_count = Some(count);
         }
         self.update_deployment_settings(service, found, &mut body, &mut details);
         // Only a new task replaces the content of a volume, and the last one did not.
-        let is_stale = body["taskDefinition"].is_null()
+        let is_stale = body.task_definition.is_empty()
             && found.deployments.len() == 1
             && mounts::sticky_volumes(&service.definition)
                 .any(|it| self.project.work.refilled.contains(&it.0));
@@ -264,34 +279,44 @@ impl Pass<'_> {
         let given_up = found.primary().filter(|it| it.has_given_up());
         if is_forced || is_stale || has_failed {
             details.push("the tasks are replaced".to_owned());
-            body["forceNewDeployment"] = true.into();
+            body.force_new_deployment = true;
         } else if let Some(deployment) = given_up
-            && body["taskDefinition"].is_null()
+            && body.task_definition.is_empty()
         {
             details.push("the replicas that have failed start again".to_owned());
             self.revive_replicas(found, deployment.restarts.ended, &mut body)?;
         }
         self.note_other_routes(found);
         self.keep_reachable(found, &body)?;
-        if body == json!({}) {
+        if body == ecs::UpdateService::default() {
             return Ok(());
         }
-        body["cluster"] = json!(self.project.cluster);
-        body["service"] = json!(service.family);
-        body["placementConstraints"] = self.pin_to_instance(service, found)?;
+        body.cluster = self.project.cluster.to_string();
+        body.service.clone_from(&service.family);
+        body.placement_constraints = self
+            .pin_to_instance(service, found)?
+            .map(|constraint| vec![constraint]);
         *self.list("update", "service", &service.family) = details;
-        Ok(self.steps.write("ecs:UpdateService", body)?)
+        Ok(self.steps.write(&body)?)
     }
 
     /// Removes the replicas that have ended, and makes `update` add new replicas. The scheduler sees only both writes together, so
     /// the other replicas keep their tasks.
-    fn revive_replicas(&mut self, found: &state::Service, ended: u64, update: &mut Value) -> Flow {
+    fn revive_replicas(
+        &mut self,
+        found: &state::Service,
+        ended: u64,
+        update: &mut ecs::UpdateService,
+    ) -> Flow {
         let count = found.spec.desired_count;
-        if update["desiredCount"].is_null() {
-            update["desiredCount"] = count.into();
-        }
-        let body = json!({"cluster": found.key.cluster, "service": found.key.name, "desiredCount": count.saturating_sub(ended)});
-        Ok(self.steps.write("ecs:UpdateService", body)?)
+        update.desired_count.get_or_insert(count);
+        let body = ecs::UpdateService {
+            cluster: found.key.cluster.to_string(),
+            service: found.key.name.to_string(),
+            desired_count: Some(count.saturating_sub(ended)),
+            ..Default::default()
+        };
+        Ok(self.steps.write(&body)?)
     }
 
     /// Adds to an update the order, the grace period and the circuit breaker, as far as the file changes them.
@@ -299,18 +324,16 @@ impl Pass<'_> {
         &mut self,
         service: &Service,
         found: &state::Service,
-        body: &mut Value,
+        body: &mut ecs::UpdateService,
         details: &mut Vec<String>,
     ) {
         let earlier = self.earlier(&service.family);
-        let count = body["desiredCount"]
-            .as_u64()
-            .unwrap_or(found.spec.desired_count);
+        let count = body.desired_count.unwrap_or(found.spec.desired_count);
         let stops_first = service.stops_first && count <= 1;
         let is_reordered = earlier
             .iter()
             .any(|it| it.stops_first || service.stops_first)
-            || earlier.is_empty() && *body != json!({});
+            || earlier.is_empty() && *body != ecs::UpdateService::default();
         if is_reordered
             && service.replicas.is_some()
             && stops_first != (found.spec.maximum_percent == 100)
@@ -321,20 +344,20 @@ impl Pass<'_> {
                 "start-first"
             };
             details.push(format!("update order: {first}"));
-            body["deploymentConfiguration"] = percentages(service, count);
+            body.deployment_configuration = percentages(service, count);
         }
         let (grace, now) = (grace_s(service), found.spec.grace_ms / 1000);
         if grace > now.max(GRACE_S) || grace < now && earlier.iter().any(|it| grace_s(it) == now) {
             details.push(format!(
                 "no health check stops a task in its first {grace} s"
             ));
-            body["healthCheckGracePeriodSeconds"] = grace.into();
+            body.health_check_grace_period_seconds = Some(grace);
         }
         // The breaker would run the old version again, or give up before the limit on restarts is reached.
         if service.restarts_max().is_some() {
             self.project.without_breaker.remove(&service.family);
             if found.spec.breaker.enabled {
-                body["deploymentConfiguration"]["deploymentCircuitBreaker"] = breaker(false);
+                body.deployment_configuration.deployment_circuit_breaker = Some(breaker(false));
             }
         } else if earlier.iter().any(|it| it.restarts_max().is_some()) {
             self.project.without_breaker.insert(service.family.clone());
@@ -342,13 +365,12 @@ impl Pass<'_> {
     }
 
     /// If the service changes its security groups, lets the shared load balancer into the new groups.
-    fn keep_reachable(&mut self, found: &state::Service, update: &Value) -> Flow {
+    fn keep_reachable(&mut self, found: &state::Service, update: &ecs::UpdateService) -> Flow {
         let state = self.steps.cx.state;
-        let groups = Vec::from_iter(
-            items(&update["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"])
-                .iter()
-                .map(|it| text(it).to_owned()),
-        );
+        let groups = update
+            .network_configuration
+            .as_ref()
+            .map_or(&[][..], ecs::NetworkConfiguration::security_groups);
         let revision = found
             .primary()
             .filter(|_| !groups.is_empty())
@@ -360,7 +382,7 @@ impl Pass<'_> {
                     is_awsvpc: true,
                     container_port: target.container_port,
                     health_path: None,
-                    security_groups: &groups,
+                    security_groups: groups,
                 };
                 let balancer = ingress::balancer(&mut self.steps, false)?;
                 backend.admit(&mut self.steps, &balancer)?;
@@ -442,31 +464,37 @@ impl Pass<'_> {
                 .services
                 .iter()
                 .find(|it| it.family == family);
-            let body = json!({
-                "cluster": self.project.cluster, "service": family,
-                "healthCheckGracePeriodSeconds": (found.spec.grace_ms == FIRST_GRACE_S * 1000).then(|| of_file.map_or(GRACE_S, grace_s)),
-                "deploymentConfiguration": (!found.spec.breaker.enabled).then(|| json!({"deploymentCircuitBreaker": breaker(true)})),
-            });
-            self.steps.try_unchecked("ecs:UpdateService", &body);
+            let body = ecs::UpdateService {
+                cluster: self.project.cluster.to_string(),
+                service: family.clone(),
+                health_check_grace_period_seconds: (found.spec.grace_ms == FIRST_GRACE_S * 1000)
+                    .then(|| of_file.map_or(GRACE_S, grace_s)),
+                deployment_configuration: ecs::DeploymentConfiguration {
+                    deployment_circuit_breaker: (!found.spec.breaker.enabled)
+                        .then(|| breaker(true)),
+                    ..Default::default()
+                },
+                ..Default::default()
+            };
+            self.steps.try_unchecked(&body);
         }
     }
 
     /// The constraint that keeps a service on its instance, if it writes to a host path and has no colocation volume yet.
-    fn pin_to_instance(&mut self, service: &Service, found: &state::Service) -> Flow<Value> {
+    fn pin_to_instance(
+        &mut self,
+        service: &Service,
+        found: &state::Service,
+    ) -> Flow<Option<ecs::PlacementConstraint>> {
         let state = self.steps.cx.state;
-        let running = self
+        let volumes = self
             .current_definition(service)
-            .map(document)
-            .unwrap_or_default();
-        let volumes = items(&running["volumes"]);
+            .map_or(&[][..], |running| &running.parsed().volumes);
         let is_pinned = !found.spec.constraints.is_empty()
             || volumes
                 .iter()
-                .any(|it| text(&it["name"]).ends_with(COLOCATION_SUFFIX));
-        let has_data = service.has_host_data
-            && volumes
-                .iter()
-                .any(|it| it["host"]["sourcePath"].is_string());
+                .any(|it| it.name.ends_with(COLOCATION_SUFFIX));
+        let has_data = service.has_host_data && volumes.iter().any(|it| it.host_path().is_some());
         let instances = |of: &state::Service| {
             Vec::from_iter(
                 state
@@ -476,7 +504,7 @@ impl Pass<'_> {
             )
         };
         let Some(instance) = instances(found).pop().filter(|_| has_data && !is_pinned) else {
-            return Ok(Value::Null);
+            return Ok(None);
         };
         for other in self
             .specification
@@ -494,10 +522,20 @@ impl Pass<'_> {
                 return Err(invalid(format!("The services {} and {} use paths of different instances, and must run on one instance. Move one service's data to the other instance, and then delete that service.", service.name, other.name)).into());
             }
         }
-        let body =
-            json!({"cluster": self.project.cluster, "containerInstances": [instance.to_string()]});
-        let described: Value = self.steps.call("ecs:DescribeContainerInstances", body)?;
-        let id = text(&described["containerInstances"][0]["ec2InstanceId"]);
-        Ok(json!([{"type": "memberOf", "expression": format!("ec2InstanceId == {id}")}]))
+        let body = ecs::DescribeContainerInstances {
+            cluster: self.project.cluster.to_string(),
+            container_instances: vec![instance.to_string()],
+            ..Default::default()
+        };
+        let described = self
+            .steps
+            .call(&body)?
+            .container_instances
+            .pop()
+            .unwrap_or_default();
+        Ok(Some(ecs::PlacementConstraint {
+            r#type: "memberOf".to_owned(),
+            expression: format!("ec2InstanceId == {}", described.ec2_instance_id),
+        }))
     }
 }

@@ -6,7 +6,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
 use quorate_core::restoration::Restoration;
 use quorate_core::table::RowKey;
-use quorate_responses::project::{
+use quorate_operations::project::{
     Action, Plan, RISKS_NOT_ACCEPTED, Specification, Status, Submission, Version,
 };
 use quorate_services_base::access::{Author, Need, check, on_cluster};
@@ -355,7 +355,7 @@ impl Draft {
     fn add(&mut self, mut version: Version, specification: Specification) -> bool {
         let project = &mut self.record.data;
         let has_same_content = |old: &Specification| {
-            let has_same_seed = |(name, it): (&String, &quorate_responses::project::Directory)| {
+            let has_same_seed = |(name, it): (&String, &quorate_operations::project::Directory)| {
                 it.image.is_none()
                     || old
                         .directories

@@ -5,17 +5,16 @@ use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
 use quorate_core::state::{Service, ServiceStatus};
+use quorate_operations::project::{Action, Specification};
 use quorate_resources::elbv2::{Listener, forwarded};
-use quorate_responses::project::{Action, Specification};
-use serde_json::Value;
+use quorate_resources::task_definition::TaskDefinition;
 
-use super::definition::document;
 use super::invalid;
 use super::mounts::{self, Storage};
 use super::pass::{Flow, Pass};
 
 /// The volumes and host paths in which a task definition keeps data.
-fn data_sources(definition: &Value) -> BTreeSet<String> {
+fn data_sources(definition: &TaskDefinition) -> BTreeSet<String> {
     let all = mounts::of(definition).into_iter();
     all.filter(|it| it.storage != Storage::Disposable)
         .map(|it| it.source)
@@ -50,7 +49,7 @@ impl Pass<'_> {
     fn running_sources(&self, family: &str) -> BTreeSet<String> {
         let running = self.project.running(self.steps.cx.state, family);
         running
-            .map(|it| data_sources(&document(it)))
+            .map(|it| data_sources(it.parsed()))
             .unwrap_or_default()
     }
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use quorate_core::restoration::Restoration;
 use quorate_core::table::{RowKey, SECRET};
-use quorate_responses::project::{PROJECT_TAG, Specification, UPLOADS_PREFIX, repository_part};
+use quorate_operations as api;
+use quorate_operations::project::{PROJECT_TAG, Specification, UPLOADS_PREFIX, repository_part};
+use quorate_resources::task_definition::ContainerDefinition;
 use quorate_services_base::image_rows::{self, Image, Repository};
-use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Record, Resource as _};
 use quorate_services_images::ecr::usage::Usage;
-use serde_json::json;
 
 use super::directories::{digest, unwritten_seed};
 use super::mounts::has_data;
@@ -27,14 +27,10 @@ pub(super) fn secret_references(specification: &Specification) -> impl Iterator<
     let containers = specification
         .services
         .iter()
-        .flat_map(|it| items(&it.definition["containerDefinitions"]));
+        .flat_map(|it| &it.definition.container_definitions);
     containers
-        .flat_map(|it| {
-            items(&it["secrets"])
-                .iter()
-                .chain(items(&it["logConfiguration"]["secretOptions"]))
-        })
-        .map(|it| text(&it["valueFrom"]))
+        .flat_map(ContainerDefinition::secret_references)
+        .map(String::as_str)
 }
 
 /// The container images and the seeds of a specification.
@@ -42,8 +38,8 @@ pub(super) fn images(specification: &Specification) -> impl Iterator<Item = &str
     let containers = specification
         .services
         .iter()
-        .flat_map(|it| items(&it.definition["containerDefinitions"]));
-    containers.map(|it| text(&it["image"])).chain(
+        .flat_map(|it| &it.definition.container_definitions);
+    containers.map(|it| it.image.as_str()).chain(
         specification
             .directories
             .values()
@@ -119,8 +115,10 @@ impl Pass<'_> {
                 .get(&RowKey::new(SECRET, name))
                 .is_none()
             {
-                self.steps
-                    .write("secretsmanager:CreateSecret", json!({"Name": name}))?;
+                self.steps.write(&api::secrets::CreateSecret {
+                    name: name.to_owned(),
+                    ..Default::default()
+                })?;
             }
         }
         Ok(())
@@ -151,11 +149,18 @@ impl Pass<'_> {
             };
             for image in &unused {
                 self.commit_if_full()?;
-                self.steps.remove("ecr:BatchDeleteImage", json!({"repositoryName": key.id, "imageIds": [{"imageDigest": image.key.part}]}));
+                self.steps.remove(&api::ecr::BatchDeleteImage {
+                    repository_name: key.id.clone(),
+                    image_ids: vec![api::ecr::ImageIdentifier {
+                        image_digest: image.key.part.clone(),
+                        ..Default::default()
+                    }],
+                });
             }
             if is_final && unused.len() == count {
-                self.steps
-                    .remove("ecr:DeleteRepository", json!({"repositoryName": key.id}));
+                self.steps.remove(&api::ecr::DeleteRepository {
+                    repository_name: key.id,
+                });
             }
         }
         Ok(())
@@ -193,10 +198,10 @@ impl Pass<'_> {
                     .any(|it| it.document.text().contains(&key.id));
             if !is_used && (is_final || !is_newer) {
                 self.list("remove", "secret", &key.id);
-                self.steps.remove(
-                    "secretsmanager:DeleteSecret",
-                    json!({"SecretId": key.id, "ForceDeleteWithoutRecovery": true}),
-                );
+                self.steps.remove(&api::secrets::DeleteSecret {
+                    secret_id: key.id.clone(),
+                    force_delete_without_recovery: true,
+                });
             }
         }
     }
@@ -249,19 +254,11 @@ impl Pass<'_> {
             );
             let definitions = deployments
                 .filter_map(|id| cx.state.definition(&cx.state.revision(id)?.spec.definition));
-            for definition in definitions
-                .filter(|it| !it.spec.seed_images.is_empty())
-                .map(super::definition::document)
-            {
-                let labelled = items(&definition["volumes"]).iter().map(|it| {
-                    (
-                        &it["name"],
-                        &it["dockerVolumeConfiguration"]["labels"]
-                            [quorate_resources::extensions::SEED_LABEL],
-                    )
-                });
+            for definition in definitions.filter(|it| !it.spec.seed_images.is_empty()) {
+                let volumes = definition.parsed().volumes.iter();
                 seeds.extend(
-                    labelled.map(|(name, image)| (text(name).to_owned(), text(image).to_owned())),
+                    volumes
+                        .filter_map(|volume| Some((volume.name.clone(), volume.seed()?.clone()))),
                 );
             }
         }

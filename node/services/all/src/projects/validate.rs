@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
 use quorate_core::image_use::split_image;
+use quorate_operations::project::{SERVICES_MAX, Service, Specification};
 use quorate_resources::extensions::PORTS_MAX;
-use quorate_responses::project::{SERVICES_MAX, Service, Specification};
 use quorate_services_base::context::Context;
 use quorate_services_base::image_rows;
 use quorate_services_base::request::check_size;
@@ -33,10 +33,8 @@ const PATHS_BYTES_MAX: usize = 8 << 10;
 /// The paths that agents will look for. Each must be mounted, because only a mount is checked against the submitter's permissions.
 fn host_paths(services: &[Service]) -> Result<BTreeSet<String>, Exception> {
     let paths = BTreeSet::from_iter(services.iter().flat_map(Service::host_paths));
-    let volumes = services
-        .iter()
-        .flat_map(|it| quorate_services_base::json::items(&it.definition["volumes"]));
-    let mounted = BTreeSet::from_iter(volumes.filter_map(|it| it["host"]["sourcePath"].as_str()));
+    let volumes = services.iter().flat_map(|it| &it.definition.volumes);
+    let mounted = BTreeSet::from_iter(volumes.filter_map(|it| it.host_path()));
     match paths.iter().find(|it| !mounted.contains(it.as_str())) {
         Some(path) => Err(invalid(format!(
             "No service mounts the host path {path:.256}."
@@ -144,7 +142,7 @@ fn one_service(
     let mut completed = service
         .depends_on
         .iter()
-        .filter(|it| it.condition == quorate_responses::project::Condition::Completed);
+        .filter(|it| it.condition == quorate_operations::project::Condition::Completed);
     let is_job = |name: &str| {
         specification
             .services
@@ -161,11 +159,11 @@ fn one_service(
             "the family must start with the project's name",
         ),
         (
-            service.definition["family"] == service.family,
+            service.definition.family == service.family,
             "the definition must have the service's family",
         ),
         (
-            service.definition["tags"].is_null(),
+            service.definition.tags.is_empty(),
             "the definition cannot have tags",
         ),
         (
@@ -208,7 +206,7 @@ fn one_service(
         return Err(invalid(*problem));
     }
     let input = crate::find("quorate", "ValidateTaskDefinition")?
-        .input(service.definition.to_string().as_bytes())?;
+        .input(&crate::json_body(&service.definition))?;
     unsupported::validate(cx, input).map(drop)
 }
 

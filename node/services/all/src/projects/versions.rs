@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use quorate_core::State;
-use quorate_responses::project::{Service, Specification, Version};
-use quorate_services_base::json::text;
+use quorate_operations::project::{Service, Specification, Version};
 
 use super::images;
 use super::merge::{self, Values, members};
@@ -18,14 +17,8 @@ pub(super) fn add_details(state: &State, history: &History, versions: &mut [Vers
         };
         for container in images::containers(specification) {
             let digest = image_pins::digest_of(state, container).map(|it| format!("@{it}"));
-            let image = format!(
-                "{}{}",
-                text(&container["image"]),
-                digest.unwrap_or_default()
-            );
-            version
-                .images
-                .insert(text(&container["name"]).to_owned(), image);
+            let image = format!("{}{}", container.image.as_str(), digest.unwrap_or_default());
+            version.images.insert(container.name.clone(), image);
         }
         if let Some((_, before)) = history.range(..version.number).next_back() {
             version.changes = differences(state, before, specification);

@@ -4,6 +4,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::Input;
 use quorate_core::documents::definition::privileges::role_key;
 use quorate_resources::events::{EcsParameters, Target};
+use quorate_resources::span::Span;
 use quorate_services_base::access::Author;
 use quorate_services_base::context::{Caller, Context};
 use quorate_services_base::identity::rows::Entity;
@@ -99,10 +100,7 @@ impl Policies {
                 (Some("missed"), "skip") => policies.missed = MissedPolicy::Skip,
                 (Some("missed"), _) => return Err(invalid("run-once or skip")),
                 (Some("time-limit"), span) => {
-                    let span = span
-                        .parse::<jiff::SignedDuration>()
-                        .ok()
-                        .and_then(|span| u64::try_from(span.as_millis()).ok());
+                    let span = span.parse().ok().map(Span::as_millis);
                     policies.time_limit_ms = Some(
                         span.filter(|ms| *ms >= 1000)
                             .ok_or_else(|| invalid("a span such as 90s, 30m or 2h"))?,

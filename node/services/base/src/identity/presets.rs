@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use quorate_core::ArnScope;
 use quorate_core::ids::ClusterName;
-pub use quorate_responses::admin::scheduler_role;
-use quorate_responses::project::UPLOADS_PREFIX;
+use quorate_operations::admin::Access;
+pub use quorate_operations::admin::scheduler_role;
+use quorate_operations::project::UPLOADS_PREFIX;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
@@ -15,16 +16,6 @@ use crate::ownership::{OWNER_KEY, USED_BY_KEY};
 
 /// The condition key that says whether a role is passed as the `task` role or as the `execution` role.
 pub const PASSED_AS_KEY: &str = "quorate:PassedAs";
-
-/// The access levels. Each level includes the previous level.
-#[derive(Clone, Copy, PartialEq, PartialOrd, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum Access {
-    ReadOnly,
-    Deployer,
-    /// Everything in one cluster.
-    Cluster,
-}
 
 /// Read access to what is in a cluster.
 const CLUSTER_READS: &[&str] = &[

@@ -6,7 +6,8 @@ mod clusters;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::{Command, State};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::SetQuota;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
@@ -252,18 +253,10 @@ pub fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::QuotaList, Exc
     })
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct SetRequest {
-    name: String,
-    /// `None` sets the default.
-    value: Option<u64>,
-}
-
 /// Handles SetQuota.
 pub fn set(
     cx: &Context<'_>,
-    request: SetRequest,
+    request: SetQuota,
     changes: &mut Changes,
 ) -> Result<admin::QuotaList, Exception> {
     let (name, default, _) = entry(&request.name);

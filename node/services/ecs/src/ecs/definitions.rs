@@ -12,8 +12,10 @@ use quorate_core::arn::DefinitionReference;
 use quorate_core::documents::definition::DOCUMENT_MAX_BYTES;
 use quorate_core::documents::{DefinitionError, DefinitionSpec, NetworkMode, Tag, Tags, tags};
 use quorate_core::ids::{DefinitionId, Family};
-use quorate_core::state::{DefinitionStatus, FamilyRecord, TaskDefinition};
+use quorate_core::state::{DefinitionStatus, FamilyRecord, RegisteredDefinition};
 use quorate_core::{Command, Reply};
+use quorate_resources::reason::ErrorReason;
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -23,8 +25,9 @@ use super::render::raw_object::RawObject;
 use super::{refusals, render};
 
 /// The definition that a new task may use.
-pub fn usable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefinition, Exception> {
-    let not_found = || Exception::client("TaskDefinition not found.");
+pub fn usable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a RegisteredDefinition, Exception> {
+    let not_found =
+        || Exception::client("TaskDefinition not found.").because(ErrorReason::DefinitionNotFound);
     match reference(cx, text)? {
         DefinitionReference::Exact(id) => {
             let found = cx.state.definition(&id).ok_or_else(not_found)?;
@@ -52,7 +55,7 @@ pub fn usable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefinition, Ex
 pub(crate) fn exact<'a>(
     cx: &Context<'a>,
     id: &DefinitionId,
-) -> Result<&'a TaskDefinition, Exception> {
+) -> Result<&'a RegisteredDefinition, Exception> {
     let found = cx.state.definition(id);
     found.ok_or_else(Exception::task_definition_not_found)
 }
@@ -83,12 +86,9 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     if input.document().text().len() > DOCUMENT_MAX_BYTES {
         return Err(refusals::definition(&DefinitionError::TooLarge));
     }
-    let spec =
-        DefinitionSpec::parse(input.object()).map_err(|error| refusals::definition(&error))?;
-    super::placement::PlacementRequest::default().rules(&spec)?;
-    quorate_services_volumes::volumes::policy::check_labels(input.object())?;
-    super::labels::check(input.object())?;
-    fill_in(&mut input, &spec);
+    let definition = parse(input.object())?;
+    let spec = validate(&definition)?;
+    fill_in(&mut input, &definition, &spec);
     Ok(Intent::Change(Command::RegisterDefinition {
         family,
         document: input.document(),
@@ -99,17 +99,30 @@ pub fn register(cx: &Context<'_>, mut input: Input) -> Result<Intent, Exception>
     }))
 }
 
+/// Reads a definition whose types the caller has checked against the model.
+pub fn parse(document: &serde_json::Map<String, Value>) -> Result<TaskDefinition, Exception> {
+    TaskDefinition::from_object(document).map_err(|error| refusals::definition(&error.into()))
+}
+
+/// Runs the checks of RegisterTaskDefinition on the definition's content.
+pub fn validate(definition: &TaskDefinition) -> Result<DefinitionSpec, Exception> {
+    let spec = DefinitionSpec::of(definition).map_err(|error| refusals::definition(&error))?;
+    super::placement::PlacementRequest::default().rules(&spec)?;
+    quorate_services_volumes::volumes::policy::check_labels(definition)?;
+    super::labels::check(definition)?;
+    Ok(spec)
+}
+
 /// Adds the members that ECS derives at registration. They are stored, so that the description of a definition from an earlier
 /// release does not change.
-fn fill_in(input: &mut Input, spec: &DefinitionSpec) {
-    let required = input
-        .object()
-        .get("requiresCompatibilities")
-        .and_then(Value::as_array);
+fn fill_in(input: &mut Input, definition: &TaskDefinition, spec: &DefinitionSpec) {
     let fits_fargate =
         spec.network_mode == NetworkMode::Awsvpc && spec.cpu_units > 0 && spec.memory_mib > 0;
-    let is_fargate =
-        fits_fargate || required.is_some_and(|all| all.iter().any(|one| one == "FARGATE"));
+    let is_fargate = fits_fargate
+        || definition
+            .requires_compatibilities
+            .iter()
+            .any(|one| one == "FARGATE");
     let all = ["EXTERNAL", "EC2", "FARGATE"];
     input.put("compatibilities", &all[..if is_fargate { 3 } else { 2 }]);
     if !matches!(spec.network_mode, NetworkMode::Awsvpc | NetworkMode::Host) {
@@ -137,7 +150,7 @@ struct Answer<'a> {
     tags: Option<&'a [Tag]>,
 }
 
-fn answer(cx: &Context<'_>, found: &TaskDefinition, tags: Option<&[Tag]>) -> Bytes {
+fn answer(cx: &Context<'_>, found: &RegisteredDefinition, tags: Option<&[Tag]>) -> Bytes {
     render::body(&Answer {
         task_definition: definition(cx.arn_scope, found),
         tags,
@@ -155,7 +168,7 @@ pub fn deregistered(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Except
     Ok(answer(cx, changed(cx, outcome)?, None))
 }
 
-fn changed<'a>(cx: &Context<'a>, outcome: &Outcome) -> Result<&'a TaskDefinition, Exception> {
+fn changed<'a>(cx: &Context<'a>, outcome: &Outcome) -> Result<&'a RegisteredDefinition, Exception> {
     let Reply::Definition(id) = &outcome.reply else {
         return Err(outcome.unexpected_reply());
     };
@@ -223,12 +236,12 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
         .as_deref()
         .filter(|family| !family.is_empty());
     let shows = quorate_services_base::ownership::family_filter(cx);
-    let wanted = |definition: &&TaskDefinition| {
+    let wanted = |definition: &&RegisteredDefinition| {
         definition.status.as_str() == status
             && family.is_none_or(|family| definition.id.family.as_str() == family)
             && shows(&definition.id.family)
     };
-    let key = |definition: &&TaskDefinition| definition.id.clone();
+    let key = |definition: &&RegisteredDefinition| definition.id.clone();
     let last = paging
         .after::<DefinitionId>()?
         .map_or(Bound::Unbounded, Bound::Excluded);
@@ -238,7 +251,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     } else {
         paging.page(Order::Ascending, all((last, Bound::Unbounded)), key)?
     };
-    let arn = |definition: &&TaskDefinition| -> String { arn(cx, &definition.id) };
+    let arn = |definition: &&RegisteredDefinition| -> String { arn(cx, &definition.id) };
     Ok(render::body(&Listed {
         task_definition_arns: page.items.iter().map(arn).collect(),
         next_token: page.next_token,

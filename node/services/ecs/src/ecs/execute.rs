@@ -5,6 +5,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::{Input, check_length};
 use quorate_core::Millis;
 use quorate_core::state::{Container, ContainerStatus, Task};
+use quorate_operations::admin::ForwardPort;
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::request::derived_id;
@@ -71,15 +72,6 @@ struct Request {
     interactive: bool,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct PortRequest {
-    cluster: Option<String>,
-    task: String,
-    container: Option<String>,
-    port: u16,
-}
-
 pub fn execute_command(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     execute(cx, &input.read()?, None)
 }
@@ -134,7 +126,7 @@ fn execute(cx: &Context<'_>, request: &Request, user: Option<&str>) -> Result<By
 
 /// A token for one TCP connection.
 pub fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
-    let request: PortRequest = input.read()?;
+    let request: ForwardPort = input.read()?;
     if request.port == 0 {
         return Err(Exception::invalid_parameter(
             "port must be between 1 and 65535.",

@@ -1,17 +1,17 @@
 //! Refuses a `quorate.*` label that Quorate does not know, and a value that it would misread. A misspelt label would otherwise turn
 //! off the protection that it asks for. Definitions that are already stored are not checked again.
 
+use std::collections::BTreeMap;
+
 use quorate_aws::exception::Exception;
-use quorate_core::documents::definition::features::STICKY_LABEL;
+use quorate_operations::project::SOURCE_LABEL;
 use quorate_resources::extensions::{
     FOLLOW_DATA_LABEL, IMAGE_ID_LABEL, LABEL, OFFLINE_RESTART_LABEL, REQUIRE_MOUNTS_LABEL,
     SEED_LABEL, WRITERS_LABEL,
 };
 use quorate_resources::profile::{self, PIN_LABEL, Profile};
 use quorate_resources::stateful;
-use quorate_responses::project::SOURCE_LABEL;
-use quorate_services_base::json::{items, text};
-use serde_json::{Map, Value};
+use quorate_resources::task_definition::{STICKY_LABEL, TaskDefinition};
 
 const PREFIX: &str = "quorate.";
 /// The backup settings check their own names and values.
@@ -48,13 +48,12 @@ const OF_VOLUMES: Known = Known {
 };
 
 /// Checks the input of RegisterTaskDefinition.
-pub(super) fn check(definition: &Map<String, Value>) -> Result<(), Exception> {
-    let list = |member: &str| definition.get(member).map_or(&[][..], items);
-    for container in list("containerDefinitions") {
-        let owner = format!("container '{}'", text(&container["name"]));
-        own_labels(&container["dockerLabels"])
+pub(super) fn check(definition: &TaskDefinition) -> Result<(), Exception> {
+    for container in &definition.container_definitions {
+        let owner = format!("container '{}'", container.name);
+        own_labels(&container.docker_labels)
             .try_for_each(|(name, value)| OF_CONTAINERS.check(&owner, name, value))?;
-        if let Some(label) = container["dockerLabels"][profile::LABEL].as_str() {
+        if let Some(label) = container.label(profile::LABEL) {
             serde_json::from_str::<Profile>(label).map_err(|why| {
                 Exception::client(format!(
                     "The label {} of {owner} is invalid: {why}.",
@@ -63,25 +62,20 @@ pub(super) fn check(definition: &Map<String, Value>) -> Result<(), Exception> {
             })?;
         }
     }
-    for volume in list("volumes") {
-        let owner = format!("volume '{}'", text(&volume["name"]));
-        let docker = &volume["dockerVolumeConfiguration"];
+    for volume in &definition.volumes {
+        let owner = format!("volume '{}'", volume.name);
         let mut labels =
-            own_labels(&docker["labels"]).filter(|(name, _)| !name.starts_with(BACKUP_PREFIX));
+            own_labels(volume.labels()).filter(|(name, _)| !name.starts_with(BACKUP_PREFIX));
         labels.try_for_each(|(name, value)| OF_VOLUMES.check(&owner, name, value))?;
-        if docker["labels"][STICKY_LABEL] == "true" && docker["scope"] != "shared" {
-            return Err(Exception::client(format!(
-                "The label {STICKY_LABEL} of {owner} needs the scope 'shared'. A volume with the scope 'task' is deleted with its task."
-            )));
-        }
     }
     Ok(())
 }
 
-fn own_labels(labels: &Value) -> impl Iterator<Item = (&str, &str)> {
-    let all = labels.as_object().into_iter().flatten();
-    all.filter(|(name, _)| name.trim_start().to_lowercase().starts_with(PREFIX))
-        .map(|(name, value)| (name.as_str(), text(value)))
+fn own_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&str, &str)> {
+    labels
+        .iter()
+        .filter(|(name, _)| name.trim_start().to_lowercase().starts_with(PREFIX))
+        .map(|(name, value)| (name.as_str(), value.as_str()))
 }
 
 impl Known {

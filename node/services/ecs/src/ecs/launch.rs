@@ -10,7 +10,7 @@ use quorate_core::command::{ClientToken, RequestedRules};
 use quorate_core::documents::{Tag, Tags, tags};
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::run_request::{Place, RunTaskRequest};
-use quorate_core::state::{Cluster, InstanceStatus, TaskDefinition};
+use quorate_core::state::{Cluster, InstanceStatus, RegisteredDefinition};
 use quorate_services_base::context::{Context, Intent, Outcome};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -288,7 +288,7 @@ impl LaunchRequest {
         &self,
         cx: &Context<'_>,
         cluster: &Cluster,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
     ) -> Result<Launch, Exception> {
         let launch_type = self.launch_type.as_deref();
         let items = &self.capacity_provider_strategy;
@@ -302,7 +302,7 @@ impl LaunchRequest {
         self,
         cx: &Context<'_>,
         cluster: &Cluster,
-        definition: &TaskDefinition,
+        definition: &RegisteredDefinition,
         launch: Launch,
     ) -> Result<RunTaskRequest, Exception> {
         unsupported::check_runnable(definition)?;
@@ -340,7 +340,11 @@ impl LaunchRequest {
 
     /// The task's tags: the caller's tags, the definition's tags if they are propagated and not overridden, and the ECS-managed
     /// tag if it is enabled.
-    fn all_tags(&self, cluster: &Cluster, definition: &TaskDefinition) -> Result<Tags, Exception> {
+    fn all_tags(
+        &self,
+        cluster: &Cluster,
+        definition: &RegisteredDefinition,
+    ) -> Result<Tags, Exception> {
         let mut all = self.tags.clone();
         if self.propagate_tags.as_deref() == Some("TASK_DEFINITION") {
             let new = definition

@@ -3,7 +3,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::features::is_set;
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use serde_json::Value;
 
 use super::refusals;
@@ -12,7 +12,10 @@ use super::refusals;
 pub(crate) const MEMBER: &str = "volumeConfigurations";
 
 /// Rejects a configuration that names no volume of `definition`, or asks for what such a volume cannot do.
-pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Result<(), Exception> {
+pub(crate) fn check(
+    definition: &RegisteredDefinition,
+    given: Option<&Value>,
+) -> Result<(), Exception> {
     for configuration in given.and_then(Value::as_array).into_iter().flatten() {
         if !names_volume(definition, configuration) {
             return Err(Exception::invalid_parameter(format!(
@@ -34,14 +37,9 @@ pub(crate) fn check(definition: &TaskDefinition, given: Option<&Value>) -> Resul
 }
 
 /// Whether `configuration` is for a volume that `definition` leaves to be configured at launch.
-pub(crate) fn names_volume(definition: &TaskDefinition, configuration: &Value) -> bool {
-    let document = definition.document.object();
-    let mut volumes = document
-        .get("volumes")
-        .and_then(Value::as_array)
-        .into_iter()
-        .flatten();
-    volumes.any(|volume| {
-        volume["name"] == configuration["name"] && volume["configuredAtLaunch"] == true
-    })
+pub(crate) fn names_volume(definition: &RegisteredDefinition, configuration: &Value) -> bool {
+    let volume = configuration["name"]
+        .as_str()
+        .and_then(|name| definition.parsed().volume(name));
+    volume.is_some_and(|volume| volume.configured_at_launch)
 }

@@ -5,8 +5,9 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::check_length;
 use quorate_core::documents::NetworkMode;
 use quorate_core::network::{NetworkRequest, rows};
-use quorate_core::state::{State, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, State};
 use quorate_core::table::RowKey;
+use quorate_resources::reason::ErrorReason;
 use serde_json::Value;
 
 /// The member's name in a revision's document.
@@ -15,7 +16,7 @@ pub(crate) const MEMBER: &str = "networkConfiguration";
 /// Rejects a configuration that does not match the definition's network mode, with ECS's messages. An empty configuration counts as absent.
 pub(crate) fn check(
     state: &State,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     given: Option<&Value>,
 ) -> Result<NetworkRequest, Exception> {
     let own = given.map(|given| &given["awsvpcConfiguration"]);
@@ -30,7 +31,9 @@ pub(crate) fn check(
         }
         (NetworkMode::Awsvpc, Some(false)) => "subnets can not be empty.",
         (NetworkMode::Awsvpc, None) => {
-            "Network Configuration must be provided when networkMode 'awsvpc' is specified."
+            let text =
+                "Network Configuration must be provided when networkMode 'awsvpc' is specified.";
+            return Err(Exception::invalid_parameter(text).because(ErrorReason::NetworkMissing));
         }
         (NetworkMode::Bridge | NetworkMode::Host | NetworkMode::None, Some(_)) => {
             "Network Configuration is not valid for the given networkMode of this task definition."

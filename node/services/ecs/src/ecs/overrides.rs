@@ -52,7 +52,7 @@ fn check_names(overrides: &Overrides, definition: &DefinitionSpec) -> Result<(),
         .collect();
     if let Some(stranger) = overrides.stranger(&known) {
         return Err(Exception::invalid_parameter(format!(
-            "Override for container named {stranger} is not a container in the TaskDefinition."
+            "Override for container named {stranger} is not a container in the RegisteredDefinition."
         )));
     }
     let mut seen = BTreeSet::new();
@@ -92,8 +92,7 @@ fn check_files(overrides: &Overrides) -> Result<(), Exception> {
         .container_overrides
         .iter()
         .flat_map(|one| &one.environment_files);
-    let checked =
-        files.try_for_each(|file| check_s3_arn(file["value"].as_str().unwrap_or_default()));
+    let checked = files.try_for_each(|file| check_s3_arn(&file.value));
     checked.map_err(Exception::invalid_parameter)
 }
 
@@ -108,10 +107,10 @@ fn refuse_unsupported(given: &Map<String, Value>) -> Result<(), Exception> {
 fn check_requirements(overrides: &Overrides) -> Result<(), Exception> {
     for container in &overrides.container_overrides {
         let requirements = &container.resource_requirements;
-        if let Some(other) = requirements.iter().find(|it| it["type"] != "GPU") {
+        if let Some(other) = requirements.iter().find(|it| it.r#type != "GPU") {
             return Err(refusals::unsupported(&format!(
                 "{} in resourceRequirements",
-                other["type"].as_str().unwrap_or_default()
+                other.r#type
             )));
         }
         if requirements.len() > 1 || !requirements.is_empty() && container.gpus().is_none() {

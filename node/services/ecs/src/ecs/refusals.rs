@@ -7,6 +7,7 @@ use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::placement::Refused;
 use quorate_core::table::TransactionError;
 use quorate_core::{ArnScope, Rejection, State};
+use quorate_resources::reason::ErrorReason;
 pub(crate) use quorate_services_base::clusters::invalid_reference as reference;
 pub(crate) use quorate_services_base::instances::instance_not_found;
 
@@ -71,13 +72,15 @@ pub fn rejection(rejection: &Rejection, state: &State, arn_scope: &ArnScope) -> 
         }
         Rejection::ServiceExists(_) => {
             Exception::invalid_parameter("Creation of service was not idempotent.")
+                .because(ErrorReason::ServiceExists)
         }
         Rejection::ServiceDraining(_) => {
             Exception::invalid_parameter("Unable to Start a service that is still Draining.")
         }
         Rejection::ServiceScaled(_) => Exception::invalid_parameter(
             "The service cannot be stopped while it is scaled above 0.",
-        ),
+        )
+        .because(ErrorReason::ServiceHasTasks),
         Rejection::ServiceMoved(_) => Exception::server(
             "The service changed faster than it could be updated. Nothing was done; try again.",
         ),
@@ -174,7 +177,7 @@ fn capacity(rejection: &Rejection) -> Exception {
 pub(crate) fn provider_not_found() -> Exception {
     Exception::invalid_parameter(
         "The specified capacity provider was not found. Specify a valid capacity provider and try again.",
-    )
+    ).because(ErrorReason::NotFound)
 }
 
 /// The error for a capacity provider that is not attached to the cluster.

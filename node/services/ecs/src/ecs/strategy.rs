@@ -5,7 +5,7 @@ use quorate_aws::input::unreadable;
 use quorate_core::documents::{StrategyItem, check_strategy, check_weights};
 use quorate_core::ids::ProviderName;
 use quorate_core::placement::{Pool, Rules};
-use quorate_core::state::{Cluster, TaskDefinition};
+use quorate_core::state::{Cluster, RegisteredDefinition};
 use quorate_services_base::context::Context;
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -212,20 +212,15 @@ pub(crate) fn is_known_platform(version: &str) -> bool {
 /// As in ECS, a definition with `requiresCompatibilities` runs only on those launch types. The check does not apply if the caller
 /// left the launch type to Quorate.
 pub(crate) fn check_compatible(
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     launch: &Launch,
     is_asked: bool,
 ) -> Result<(), Exception> {
     if !is_asked && launch.strategy.is_empty() {
         return Ok(());
     }
-    let document = definition.document.object();
-    let required = document.get("requiresCompatibilities");
-    let required = required
-        .and_then(Value::as_array)
-        .filter(|all| !all.is_empty());
-    let names = |all: &Vec<Value>| all.iter().any(|one| *one == launch.launch_type.as_str());
-    if required.is_none_or(names) {
+    let required = &definition.parsed().requires_compatibilities;
+    if required.is_empty() || required.contains(&launch.launch_type) {
         return Ok(());
     }
     Err(Exception::invalid_parameter(format!(

@@ -10,6 +10,7 @@ use quorate_core::documents::tags::{self, TagError, is_reserved};
 use quorate_core::documents::{Tag, Tags};
 use quorate_core::ids::{ClusterName, ServiceKey};
 use quorate_core::state::{ClusterStatus, InstanceStatus, ServiceStatus, TaskStatus};
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use serde::{Deserialize, Serialize};
 
@@ -67,7 +68,7 @@ pub fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let tags = tags.ok_or_else(|| match resource {
         Tagged::Cluster(_) => Exception::cluster_not_found(),
         // The model has no ResourceNotFoundException here.
-        _ => Exception::invalid_parameter(NOT_FOUND),
+        _ => Exception::invalid_parameter(NOT_FOUND).because(ErrorReason::NotFound),
     })?;
     Ok(render::body(&Listed { tags }))
 }

@@ -4,15 +4,15 @@ use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::documents::definition::PORTS_MAX;
-use quorate_core::documents::{DefinitionSpec, Features, Overrides, Scheduling, ServiceSpec};
-use quorate_core::state::TaskDefinition;
-use quorate_responses::admin;
+use quorate_core::documents::{Features, Overrides, Scheduling, ServiceSpec};
+use quorate_core::state::RegisteredDefinition;
+use quorate_operations::admin;
 use quorate_services_base::context::Context;
 
 use super::{model, refusals, render};
 
 /// Checks that tasks of `definition` can be started.
-pub(crate) fn check_runnable(definition: &TaskDefinition) -> Result<(), Exception> {
+pub(crate) fn check_runnable(definition: &RegisteredDefinition) -> Result<(), Exception> {
     let features = definition.features();
     check_features(features)?;
     // Registration checks both of these; an older release did not.
@@ -50,7 +50,7 @@ fn check_features(features: &Features) -> Result<(), Exception> {
 
 /// A service with a sticky volume is a REPLICA service of at most one task, with the ECS deployment controller.
 pub(crate) fn check_sticky_service(
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     spec: &ServiceSpec,
 ) -> Result<(), Exception> {
     let is_single = spec.scheduling == Scheduling::Replica && spec.desired_count <= 1;
@@ -61,7 +61,10 @@ pub(crate) fn check_sticky_service(
 }
 
 /// Rejects a sticky volume unless `is_single` says that one task is asked for.
-pub(crate) fn check_sticky(definition: &TaskDefinition, is_single: bool) -> Result<(), Exception> {
+pub(crate) fn check_sticky(
+    definition: &RegisteredDefinition,
+    is_single: bool,
+) -> Result<(), Exception> {
     match definition.spec.sticky_volumes.first() {
         Some(name) if !is_single => Err(Exception::invalid_parameter(format!(
             "The sticky volume {name} can be mounted by only one task at a time. Use a count or desiredCount of at most 1, \
@@ -82,9 +85,9 @@ pub fn validate(_: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     });
     model::prune_input("RegisterTaskDefinition", &mut request);
     let document = request.as_object().cloned().unwrap_or_default();
-    let spec = DefinitionSpec::parse(&document).map_err(|error| refusals::definition(&error))?;
-    quorate_services_volumes::volumes::policy::check_labels(&document)?;
-    check_features(&Features::of(&document))?;
+    let definition = super::definitions::parse(&document)?;
+    let spec = super::definitions::validate(&definition)?;
+    check_features(&Features::of(&definition))?;
     Ok(render::body(&admin::Validation {
         is_stateful: spec.stateful.is_some(),
         sticky_volumes: spec.sticky_volumes,

@@ -3,11 +3,12 @@
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::input::check_at_most;
 use quorate_core::state::{Instance, InstanceStatus};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::RollRequest;
+use quorate_operations::admin::StartInstanceRoll;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::{access, json};
-use serde::Deserialize;
 
 use super::hooks;
 use super::roll::{Member, Phase, Roll, Status, zone};
@@ -18,28 +19,10 @@ const NAMED_MAX: usize = 1000;
 const TIMEOUT_DEFAULT_S: u64 = 1800;
 const TIMEOUT_MAX_S: u64 = 86_400;
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct StartRequest {
-    cluster: Option<String>,
-    hook: String,
-    at_once: Option<usize>,
-    timeout_seconds: Option<u64>,
-    #[serde(default)]
-    container_instances: Vec<String>,
-    #[serde(default)]
-    move_volumes: bool,
-}
-
-#[derive(Deserialize)]
-pub struct ClusterRequest {
-    cluster: Option<String>,
-}
-
 /// Refuses to start unless every instance is connected and has the hook.
 pub fn start(
     cx: &Context<'_>,
-    request: StartRequest,
+    request: StartInstanceRoll,
     changes: &mut Changes,
 ) -> Result<admin::OneRoll, Exception> {
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
@@ -139,7 +122,7 @@ fn refuse_any(
 /// Failed instances are tried again, unless the operator has activated them.
 pub fn resume(
     cx: &Context<'_>,
-    request: ClusterRequest,
+    request: RollRequest,
     changes: &mut Changes,
 ) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
@@ -178,7 +161,7 @@ pub fn resume(
 /// Stops the roll. Instances that are still draining stay drained. Instances whose hook has started complete their remaining phases.
 pub fn stop(
     cx: &Context<'_>,
-    request: ClusterRequest,
+    request: RollRequest,
     changes: &mut Changes,
 ) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
@@ -194,11 +177,11 @@ pub fn stop(
     Ok(shown(cx, &record.data))
 }
 
-pub fn describe(cx: &Context<'_>, request: ClusterRequest) -> Result<admin::OneRoll, Exception> {
+pub fn describe(cx: &Context<'_>, request: RollRequest) -> Result<admin::OneRoll, Exception> {
     Ok(shown(cx, &find(cx, &request)?.data))
 }
 
-fn find(cx: &Context<'_>, request: &ClusterRequest) -> Result<Record<Roll>, Exception> {
+fn find(cx: &Context<'_>, request: &RollRequest) -> Result<Record<Roll>, Exception> {
     let name = &clusters::existing(cx, request.cluster.as_deref())?.name;
     Record::get(cx.state, name.as_str()).ok_or_else(|| {
         Exception::new(

@@ -4,7 +4,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::ids::{ClusterName, InstanceId, ProviderName};
 use quorate_core::state::{CapacityProvider, Instance, InstanceStatus, ProviderStatus};
 use quorate_core::{Millis, State};
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource};
 use serde::de::IgnoredAny;

@@ -3,30 +3,24 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
+use quorate_operations::admin;
+use quorate_operations::admin::Access;
+use quorate_operations::admin::CreateLimitedUser;
 use quorate_services_base::clusters;
 use quorate_services_base::context::Context;
-use quorate_services_base::identity::presets::{Access, scheduler_role, with_home, without_home};
+use quorate_services_base::identity::presets::{scheduler_role, with_home, without_home};
 use quorate_services_base::identity::rows::{EntityKind, PRESET_POLICY};
 use quorate_services_base::records::Changes;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::entities;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Request {
-    user_name: String,
-    access: Access,
-    cluster: Option<String>,
-}
 
 /// Creates the user. Also succeeds if the user already exists with exactly this preset, with or without a home cluster.
 pub fn create_user(
     cx: &Context<'_>,
-    request: Request,
+    request: CreateLimitedUser,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<admin::CreatedUser, Exception> {
     let cluster = request
         .cluster
         .map(|text| clusters::named(cx, Some(&text)))
@@ -44,7 +38,9 @@ pub fn create_user(
         || homeless.clone(),
         |name| with_home(request.access, cx.arn_scope, name),
     );
-    let response = json!({"userName": request.user_name});
+    let response = admin::CreatedUser {
+        user_name: request.user_name.clone(),
+    };
     if let Some(user) = EntityKind::User
         .get(cx.state, &request.user_name)
         .map(|it| it.data)

@@ -8,23 +8,17 @@ use quorate_aws::input::Input;
 use quorate_core::State;
 use quorate_core::members::Members;
 use quorate_core::table::RowKey;
+use quorate_operations::admin;
+use quorate_operations::admin::DistributeKeyFile;
+use quorate_operations::admin::UseKey;
 use quorate_proto::monitoring::node_request::Kind as Ask;
-use quorate_responses::admin;
 use quorate_services_base::context::{Context, Intent, json_body};
 use quorate_services_base::monitoring::Monitoring;
 use quorate_services_base::records::Record;
 use quorate_services_base::typed;
-use serde::Deserialize;
-use serde_json::json;
 
 use super::Settings;
 use super::operations::{change, check_all_up};
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct DistributeRequest {
-    adds_key: bool,
-}
 
 /// DistributeKeyFile: gives every node this node's keys, and a new one if that is asked for.
 pub async fn distribute(
@@ -32,7 +26,7 @@ pub async fn distribute(
     nodes: &dyn Monitoring,
     input: Input,
 ) -> Result<Bytes, Exception> {
-    let request: DistributeRequest = input.read()?;
+    let request: DistributeKeyFile = input.read()?;
     if !Settings::of(cx.state).is_closed {
         return Err(Exception::invalid_parameter(
             "Only a closed cluster can rotate its key file. See: quorate secure",
@@ -48,7 +42,7 @@ pub async fn distribute(
         send_to_all(nodes, text).await?;
         fingerprint = new;
     }
-    Ok(json_body(&json!({"fingerprint": fingerprint})))
+    Ok(json_body(&admin::DistributedKey { fingerprint }))
 }
 
 async fn send_to_all(nodes: &dyn Monitoring, keys: String) -> Result<(), Exception> {
@@ -63,15 +57,9 @@ async fn send_to_all(nodes: &dyn Monitoring, keys: String) -> Result<(), Excepti
     )))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct UseRequest {
-    fingerprint: String,
-}
-
 /// UseKey: makes a key that `DistributeKeyFile` returned the current key. Idempotent.
 pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
-    typed::write(cx, input, |cx, UseRequest { fingerprint }, changes| {
+    typed::write(cx, input, |cx, UseKey { fingerprint }, changes| {
         check_all_up(members)?;
         let settings = Settings::of(cx.state);
         if settings
@@ -95,7 +83,7 @@ pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Inte
         }
         changes.put(&Record::with_key(
             RowKey::new(State::ROTATED_KEY, &fingerprint),
-            json!({}),
+            quorate_resources::Empty {},
         ));
         Ok(change(cx, changes, |settings| {
             settings.keys.push((fingerprint, cx.now));

@@ -61,7 +61,7 @@ impl Machine {
     }
 
     /// Whether the machine joined with the token `id`, or last changed its site with that token.
-    fn has_used(&self, id: &str) -> bool {
+    pub fn has_used(&self, id: &str) -> bool {
         self.token == id || self.site_token.as_deref() == Some(id)
     }
 

@@ -4,11 +4,13 @@ use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::members::Members;
 use quorate_core::state::{Instance, InstanceStatus};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::RotateCertificateAuthority;
+use quorate_operations::admin::RotationStep;
+use quorate_operations::admin::SecureCluster;
 use quorate_services_base::context::{Context, Intent};
 use quorate_services_base::records::{Changes, Encrypted};
 use quorate_services_base::{entropy, typed};
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::{Settings, has_key};
@@ -47,17 +49,10 @@ fn without_token<'a>(cx: &'a Context<'_>) -> impl Iterator<Item = &'a Instance> 
         .filter(|one| one.status != InstanceStatus::Inactive && !has_key(cx.state, one.id))
 }
 
-#[derive(Deserialize)]
-pub struct SecureRequest {
-    confirm: bool,
-    #[serde(default)]
-    force: bool,
-}
-
 /// Rejects plain HTTP and agents without a token from now on.
 pub fn secure(
     cx: &Context<'_>,
-    request: SecureRequest,
+    request: SecureCluster,
     changes: &mut Changes,
 ) -> Result<admin::SecurityRevision, Exception> {
     if !request.confirm {
@@ -74,42 +69,32 @@ pub fn secure(
     Ok(change(cx, changes, |settings| settings.is_closed = true))
 }
 
-#[derive(Deserialize)]
-struct RotateRequest {
-    step: Step,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Step {
-    /// Adds a generation, which signs from now on. Idempotent until the rotation is finished.
-    Begin,
-    /// Stops trusting older generations.
-    Finish,
-}
-
 /// Begins or finishes a rotation of the CA. Both steps need every member, because a node that missed `begin` could not reconnect
 /// after `finish`.
 pub fn rotate(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
-    typed::write(cx, input, |cx, request: RotateRequest, changes| {
-        check_all_up(members)?;
-        if Settings::of(cx.state).rotated.len() >= ROTATIONS_MAX
-            && matches!(request.step, Step::Begin)
-        {
-            return Err(Exception::invalid_parameter(format!(
-                "The CA can be rotated at most {ROTATIONS_MAX} times."
-            )));
-        }
-        Ok(change(cx, changes, |settings| match request.step {
-            Step::Begin if settings.is_rotating() => {}
-            Step::Begin => settings.rotated.push(Encrypted::new(
-                cx.keychain,
-                &Settings::key(),
-                &hex::encode(entropy::bytes::<32>()),
-            )),
-            Step::Finish => settings.first_trusted = settings.rotated.len(),
-        }))
-    })
+    typed::write(
+        cx,
+        input,
+        |cx, request: RotateCertificateAuthority, changes| {
+            check_all_up(members)?;
+            if Settings::of(cx.state).rotated.len() >= ROTATIONS_MAX
+                && matches!(request.step, RotationStep::Begin)
+            {
+                return Err(Exception::invalid_parameter(format!(
+                    "The CA can be rotated at most {ROTATIONS_MAX} times."
+                )));
+            }
+            Ok(change(cx, changes, |settings| match request.step {
+                RotationStep::Begin if settings.is_rotating() => {}
+                RotationStep::Begin => settings.rotated.push(Encrypted::new(
+                    cx.keychain,
+                    &Settings::key(),
+                    &hex::encode(entropy::bytes::<32>()),
+                )),
+                RotationStep::Finish => settings.first_trusted = settings.rotated.len(),
+            }))
+        },
+    )
 }
 
 pub(super) fn check_all_up(members: &Members) -> Result<(), Exception> {

@@ -7,9 +7,11 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::time::timestamp;
 use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::{Millis, State};
+use quorate_operations::admin;
+use quorate_operations::admin::CreateJoinToken;
+use quorate_operations::admin::RevokeJoinToken;
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_resources::sites::check_site_name;
-use quorate_responses::admin;
 use quorate_services_base::access::{self, KeyStamp, to_mark_ingress};
 use quorate_services_base::context::{Context, Outcome, json_body};
 use quorate_services_base::keychain::Keychain;
@@ -65,21 +67,9 @@ impl Resource for Token {
     const KIND: &'static str = "quorate:token";
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct CreateRequest {
-    role: String,
-    cluster: Option<String>,
-    replaces: Option<u64>,
-    ttl_seconds: Option<u64>,
-    uses: Option<u32>,
-    ingress: Option<bool>,
-    site: Option<String>,
-}
-
 pub fn create(
     cx: &Context<'_>,
-    request: CreateRequest,
+    request: CreateJoinToken,
     changes: &mut Changes,
 ) -> Result<admin::JoinToken, Exception> {
     let (cluster, uses_max) = match (request.role.as_str(), &request.cluster, request.replaces) {
@@ -279,16 +269,10 @@ pub fn list(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::JoinTokenList, Exc
     })
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RevokeRequest {
-    token_id: String,
-}
-
 /// Revokes a token. Machines that have already joined with it are not affected.
 pub fn revoke(
     cx: &Context<'_>,
-    request: RevokeRequest,
+    request: RevokeJoinToken,
     changes: &mut Changes,
 ) -> Result<admin::JoinToken, Exception> {
     let mut token = find(cx.state, &request.token_id)?;

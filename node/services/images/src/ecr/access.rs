@@ -7,7 +7,8 @@ use quorate_core::ids::ClusterName;
 use quorate_core::state::Task;
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, Millis, State};
-pub use quorate_responses::project::UPLOADS_PREFIX;
+pub use quorate_operations::project::UPLOADS_PREFIX;
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::access::{Need, Subject, each_named};
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
@@ -171,7 +172,8 @@ impl PullGrant {
                 return Err(Exception::client(format!(
                     "not found: the repository {} has no tag {reference}",
                     name.repository
-                )));
+                ))
+                .because(ErrorReason::NotFound));
             }
         };
         Ok(Self {

@@ -4,14 +4,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_aws::exception::Exception;
 use quorate_core::table::BlobPlace;
+use quorate_operations::admin;
+use quorate_operations::admin::ConfigureRegistry;
 use quorate_resources::blobs::Blob;
-use quorate_responses::admin;
 use quorate_services_base::blobs;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::check_size;
 use quorate_services_identity::sts::Session;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::names::{ALIASES_MAX, amazon_host, is_host};
@@ -111,19 +111,10 @@ pub(super) fn put_scanning(
     })
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-pub struct ConfigureRequest {
-    /// The registry's host name. An empty string removes the setting.
-    host: Option<String>,
-    add_aliases: Vec<String>,
-    remove_aliases: Vec<String>,
-}
-
 /// Handles ConfigureRegistry.
 pub fn configure(
     cx: &Context<'_>,
-    request: ConfigureRequest,
+    request: ConfigureRegistry,
     changes: &mut Changes,
 ) -> Result<admin::ImageStore, Exception> {
     let mut record = rows::settings(cx.state);

@@ -3,11 +3,11 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::State;
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::ListImageSummaries;
 use quorate_services_base::access::{Need, check};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::Record;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::access::need;
@@ -56,16 +56,10 @@ pub fn repositories(
     })
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ImagesRequest {
-    repository_name: String,
-}
-
 /// ListImageSummaries: lists images, newest first. Only a caller who may describe every service sees what uses each image.
 pub fn images(
     cx: &Context<'_>,
-    request: ImagesRequest,
+    request: ListImageSummaries,
     paging: &Paging,
 ) -> Result<admin::ImageList, Exception> {
     let repository = rows::repository(cx, None, &request.repository_name)?;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::arn::DefinitionReference;
 use quorate_core::image_use::{UnusedImages, for_each_use};
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use quorate_core::table::RowKey;
 use quorate_core::{Command, State};
 use quorate_resources::events::Target;
@@ -74,7 +74,12 @@ impl Usage {
         }
     }
 
-    fn add_definition(&mut self, state: &State, definition: Option<&TaskDefinition>, user: &str) {
+    fn add_definition(
+        &mut self,
+        state: &State,
+        definition: Option<&RegisteredDefinition>,
+        user: &str,
+    ) {
         for image in definition.iter().flat_map(|it| it.spec.images()) {
             self.add(state, image, None, user);
         }

@@ -5,28 +5,21 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeUsage;
 use quorate_proto::monitoring::node_request::Kind as Ask;
-use quorate_responses::admin;
 use quorate_services_base::clusters;
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::monitoring::Monitoring;
-use serde::Deserialize;
 
 use super::UsageLabels;
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Request {
-    cluster: Option<String>,
-    service: Option<String>,
-}
 
 pub async fn describe(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
     input: Input,
 ) -> Result<Bytes, Exception> {
-    let request: Request = input.read()?;
+    let request: DescribeUsage = input.read()?;
     let cluster = clusters::existing(cx, request.cluster.as_deref())?;
     let mut reports: Vec<_> = nodes
         .ask_all(Ask::Usage(cx.state.fargate_host(&cluster.name).to_string()))

@@ -11,12 +11,12 @@ use prost::Message as _;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_logstore::Pattern;
+use quorate_operations::admin;
+use quorate_operations::admin::ReadTaskLogs;
 use quorate_proto::monitoring::{LogPage, LogQuery};
-use quorate_responses::admin;
 use quorate_services_base::clusters;
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::monitoring::Monitoring;
-use serde::Deserialize;
 
 use super::scan::{scan_until_full, source_of};
 
@@ -26,33 +26,12 @@ const TAIL_ROUNDS_MAX: usize = 10;
 /// The token has two positions for each container, and has to fit into a request.
 const CONTAINERS_MAX: usize = 15_000;
 
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase", default, deny_unknown_fields)]
-struct Request {
-    cluster: Option<String>,
-    service: String,
-    /// A task id, or a prefix of an id.
-    task: String,
-    container: String,
-    /// The start of the period, in Unix milliseconds.
-    start_time: i64,
-    /// The inclusive end of the period, in Unix milliseconds.
-    end_time: Option<i64>,
-    /// Begin with this many of the newest events.
-    tail: Option<u32>,
-    /// A regular expression.
-    grep: String,
-    /// If too many nodes are down, continue with a warning. Lines that only those nodes have are permanently skipped.
-    accepts_partial: bool,
-    next_token: Option<String>,
-}
-
 pub async fn read(
     cx: &Context<'_>,
     nodes: &dyn Monitoring,
     input: Input,
 ) -> Result<Bytes, Exception> {
-    let request: Request = input.read()?;
+    let request: ReadTaskLogs = input.read()?;
     validate(&request)?;
     let cursor = request.next_token.as_deref().map(decode).transpose()?;
     let tail = request.tail.filter(|_| cursor.is_none());
@@ -108,7 +87,7 @@ pub async fn read(
     Ok(json_body(&render(&query, &page, warnings)))
 }
 
-fn validate(request: &Request) -> Result<(), Exception> {
+fn validate(request: &ReadTaskLogs) -> Result<(), Exception> {
     if request.service.is_empty() && request.task.is_empty() {
         return Err(Exception::invalid_parameter(
             "A service or a task is required.",

@@ -4,10 +4,11 @@ use ipnet::Ipv4Net;
 use quorate_aws::exception::Exception;
 use quorate_core::network::rows::DELETED_GROUP;
 use quorate_core::table::RowKey;
+use quorate_operations::admin::CreateNetworkResource;
+use quorate_operations::admin::NetworkResource;
 use quorate_resources::ec2::{SecurityGroup, Subnet, Vpc};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
-use serde::{Deserialize, Serialize};
 
 use super::resource::{Ec2Type, GROUP, SUBNET, VPC, parse_cidr};
 use super::{groups, vpcs, zones};
@@ -16,30 +17,13 @@ use super::{groups, vpcs, zones};
 const SUFFIX_MAX_CHARS: usize = 32;
 const DEFAULT_VPC_RANGE: &str = "10.0.0.0/16";
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Request {
-    id: String,
-    vpc_id: Option<String>,
-    cidr_block: Option<String>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Created {
-    id: String,
-    vpc_id: String,
-    cidr_block: Option<Ipv4Net>,
-    existed: bool,
-}
-
 /// Handles CreateNetworkResource. A new security group admits nothing, as in EC2.
 pub fn create(
     cx: &Context<'_>,
-    request: Request,
+    request: CreateNetworkResource,
     changes: &mut Changes,
-) -> Result<Created, Exception> {
-    let Request {
+) -> Result<NetworkResource, Exception> {
+    let CreateNetworkResource {
         id,
         vpc_id,
         cidr_block,
@@ -53,7 +37,7 @@ pub fn create(
         )));
     }
     if let Some(existing) = existing(cx, &id) {
-        return existing.if_matching(vpc_id.as_deref(), cidr);
+        return if_matching(existing, vpc_id.as_deref(), cidr);
     }
     let (vpc_id, cidr_block) = match (prefix(&id), &vpc_id, cidr) {
         (Some("vpc"), None, _) => {
@@ -92,7 +76,7 @@ pub fn create(
             )));
         }
     };
-    Ok(Created {
+    Ok(NetworkResource {
         id,
         vpc_id,
         cidr_block,
@@ -110,7 +94,7 @@ fn prefix(id: &str) -> Option<&str> {
     is_valid.then_some(prefix)
 }
 
-fn existing(cx: &Context<'_>, id: &str) -> Option<Created> {
+fn existing(cx: &Context<'_>, id: &str) -> Option<NetworkResource> {
     let table = cx.state.table();
     let (vpc_id, cidr_block) = match id.split_once('-')?.0 {
         "vpc" => table
@@ -121,7 +105,7 @@ fn existing(cx: &Context<'_>, id: &str) -> Option<Created> {
             .map(|it| (it.vpc_id, Some(it.cidr_block))),
         _ => table.read::<SecurityGroup>(id).map(|it| (it.vpc_id, None)),
     }?;
-    Some(Created {
+    Some(NetworkResource {
         id: id.to_owned(),
         vpc_id,
         cidr_block,
@@ -129,17 +113,21 @@ fn existing(cx: &Context<'_>, id: &str) -> Option<Created> {
     })
 }
 
-impl Created {
-    /// A repeated request succeeds, so that a command which failed at its third id can be run again.
-    fn if_matching(self, vpc_id: Option<&str>, cidr: Option<Ipv4Net>) -> Result<Self, Exception> {
-        if vpc_id.is_some_and(|id| id != self.vpc_id) || cidr.is_some() && cidr != self.cidr_block {
-            return Err(Exception::invalid_parameter(format!(
-                "{} exists already, in another VPC or with another range.",
-                self.id
-            )));
-        }
-        Ok(self)
+/// A repeated request succeeds, so that a command which failed at its third id can be run again.
+fn if_matching(
+    existing: NetworkResource,
+    vpc_id: Option<&str>,
+    cidr: Option<Ipv4Net>,
+) -> Result<NetworkResource, Exception> {
+    if vpc_id.is_some_and(|id| id != existing.vpc_id)
+        || cidr.is_some() && cidr != existing.cidr_block
+    {
+        return Err(Exception::invalid_parameter(format!(
+            "{} exists already, in another VPC or with another range.",
+            existing.id
+        )));
     }
+    Ok(existing)
 }
 
 /// The named VPC, or else the default VPC. Writing it serializes concurrent calls, so that two subnets cannot overlap.
@@ -210,6 +198,6 @@ pub(super) fn new_subnet(
 pub(super) fn new_group(id: &str, vpc: &Record<Vpc>) -> Record<SecurityGroup> {
     let name = format!("copied {id:.200}");
     Ec2Type::record_with_id(id.to_owned(), &[&vpc.key], |id| {
-        groups::new_group(id, &vpc.data, &name, "Created under a given id")
+        groups::new_group(id, &vpc.data, &name, "NetworkResource under a given id")
     })
 }

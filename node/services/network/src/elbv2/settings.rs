@@ -4,7 +4,7 @@ use quorate_aws::exception::Exception;
 use quorate_core::State;
 use quorate_core::balancing::ProxyRole;
 use quorate_core::network::ADDRESS_ATTRIBUTE;
-use quorate_responses::admin;
+use quorate_operations::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource};
 use serde::de::IgnoredAny;
@@ -48,7 +48,7 @@ impl Settings {
 
 pub fn configure(
     cx: &Context<'_>,
-    given: Settings,
+    given: admin::ConfigureLoadBalancing,
     changes: &mut Changes,
 ) -> Result<admin::LoadBalancing, Exception> {
     if (given.acme_directory.is_some() || given.acme_roots.is_some())

@@ -15,7 +15,7 @@ use quorate_core::balancing::{ProxyRole, ProxyStatus};
 use quorate_core::command::{ProxyAssignment, ProxyReport, Verdict};
 use quorate_core::network::{NetworkOffer, NetworkSettings};
 use quorate_core::state::{Service, StopCode, Task};
-use quorate_responses::project::{Plan, Project, Status};
+use quorate_operations::project::{Plan, Project, Status};
 
 use super::*;
 

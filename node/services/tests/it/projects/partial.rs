@@ -320,7 +320,7 @@ fn a_rollback_keeps_the_directories_of_a_service_that_it_leaves_alone() {
                 );
                 let labels =
                     &mut service["definition"]["volumes"][0]["dockerVolumeConfiguration"]["labels"];
-                labels[quorate_responses::project::SOURCE_LABEL] = "./conf".into();
+                labels[quorate_operations::project::SOURCE_LABEL] = "./conf".into();
                 labels["quorate.writers"] = "many".into();
                 service
             };

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use quorate_aws::exception::Exception;
 use quorate_core::ids::ClusterName;
 use quorate_core::{Millis, State};
-use quorate_responses::admin;
+use quorate_operations::admin;
+use quorate_operations::admin::DescribeVolumeBackups;
+use quorate_operations::admin::VolumeJobId;
 use quorate_services_base::access::{check, on_cluster};
 use quorate_services_base::condition::span;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::Record;
 use quorate_services_base::{clusters, json};
-use serde::Deserialize;
 
 use super::condition::{condition, is_unrestored};
 use super::ownership::identity;
@@ -22,29 +23,20 @@ use super::start::not_found;
 use super::users::Users;
 use super::{choice, destinations, off_site};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct JobRequest {
-    cluster: Option<String>,
-    id: String,
+pub(super) fn find_job(cx: &Context<'_>, request: &VolumeJobId) -> Result<Record<Job>, Exception> {
+    let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
+    Job::find(cx.state, &request.id)
+        .filter(|job| job.data.cluster == *cluster)
+        .ok_or_else(|| {
+            not_found(format!(
+                "The cluster {cluster} has no job {:.64}. Finished jobs are kept for a day.",
+                request.id
+            ))
+        })
 }
 
-impl JobRequest {
-    pub(super) fn find(&self, cx: &Context<'_>) -> Result<Record<Job>, Exception> {
-        let cluster = &clusters::existing(cx, self.cluster.as_deref())?.name;
-        Job::find(cx.state, &self.id)
-            .filter(|job| job.data.cluster == *cluster)
-            .ok_or_else(|| {
-                not_found(format!(
-                    "The cluster {cluster} has no job {:.64}. Finished jobs are kept for a day.",
-                    self.id
-                ))
-            })
-    }
-}
-
-pub fn job(cx: &Context<'_>, request: JobRequest) -> Result<admin::VolumeJob, Exception> {
-    Ok(shown_job(cx.state, &request.find(cx)?))
+pub fn job(cx: &Context<'_>, request: VolumeJobId) -> Result<admin::VolumeJob, Exception> {
+    Ok(shown_job(cx.state, &find_job(cx, &request)?))
 }
 
 pub(super) fn shown_job(state: &State, record: &Record<Job>) -> admin::VolumeJob {
@@ -87,14 +79,10 @@ pub(super) fn existing(
     Ok(volume)
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Request {
-    cluster: Option<String>,
-    name: Option<String>,
-}
-
-pub fn backups(cx: &Context<'_>, request: Request) -> Result<admin::VolumeBackupList, Exception> {
+pub fn backups(
+    cx: &Context<'_>,
+    request: DescribeVolumeBackups,
+) -> Result<admin::VolumeBackupList, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
     let (users, prefix) = (Users::of(cx.state, cluster), format!("{cluster}/"));
     let is_awaited = destinations::unlisted(cx.state).is_some()

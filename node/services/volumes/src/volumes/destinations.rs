@@ -5,14 +5,15 @@ use quorate_aws::input::{Input, check_length};
 use quorate_core::State;
 use quorate_core::restoration::{Mode, Restoration};
 use quorate_core::table::RowKey;
+use quorate_operations::admin;
+use quorate_operations::admin::DeleteBackupDestination;
+use quorate_operations::admin::DestinationRequest;
 use quorate_resources::Empty;
 use quorate_resources::blobs::split_bucket_url;
-use quorate_responses::admin;
 pub use quorate_services_base::backup_destination::{Address, Destination};
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::records::{Changes, Encrypted, Record, Resource};
-use serde::Deserialize;
 
 use super::off_site::{self, OffSite};
 use super::ownership::identity;
@@ -93,99 +94,89 @@ pub(super) fn find(state: &State, name: &str) -> Result<Option<Record<Destinatio
         .transpose()
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct PutRequest {
-    pub name: String,
-    pub url: String,
-    pub region: Option<String>,
-    pub access_key_id: Option<String>,
-    pub secret_access_key: Option<String>,
+fn check(request: &DestinationRequest) -> Result<(), Exception> {
+    super::operations::check_name(&request.name)?;
+    let of_bucket = [
+        &request.region,
+        &request.access_key_id,
+        &request.secret_access_key,
+    ];
+    of_bucket
+        .into_iter()
+        .flatten()
+        .chain([&request.url])
+        .try_for_each(|text| check_length("Each member", text, TEXT_MAX))?;
+    let is_plain =
+        |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    let is_directory = request.url.starts_with('/') && !request.url.contains(char::is_control);
+    Err(Exception::invalid_parameter(match is_directory {
+        _ if request.name == BLOB_STORE => {
+            "That name is reserved for the cluster's own store. Choose another name."
+        }
+        true if of_bucket != [&None; 3] => {
+            "A directory cannot have an access key or a region. Omit both."
+        }
+        false if split_bucket_url(&request.url).is_none() => {
+            "A destination must be https://HOST/BUCKET[/PREFIX], or an absolute path."
+        }
+        false if of_bucket[1..].contains(&&None) => "A bucket needs an access key and its secret.",
+        false if !of_bucket.into_iter().flatten().all(is_plain) => {
+            "The access key, its secret or the region is empty, or has a space or a character outside ASCII."
+        }
+        _ => return Ok(()),
+    }))
 }
 
-impl PutRequest {
-    fn check(&self) -> Result<(), Exception> {
-        super::operations::check_name(&self.name)?;
-        let of_bucket = [&self.region, &self.access_key_id, &self.secret_access_key];
-        of_bucket
-            .into_iter()
-            .flatten()
-            .chain([&self.url])
-            .try_for_each(|text| check_length("Each member", text, TEXT_MAX))?;
-        let is_plain =
-            |text: &String| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
-        let is_directory = self.url.starts_with('/') && !self.url.contains(char::is_control);
-        Err(Exception::invalid_parameter(match is_directory {
-            _ if self.name == BLOB_STORE => {
-                "That name is reserved for the cluster's own store. Choose another name."
-            }
-            true if of_bucket != [&None; 3] => {
-                "A directory cannot have an access key or a region. Omit both."
-            }
-            false if split_bucket_url(&self.url).is_none() => {
-                "A destination must be https://HOST/BUCKET[/PREFIX], or an absolute path."
-            }
-            false if of_bucket[1..].contains(&&None) => {
-                "A bucket needs an access key and its secret."
-            }
-            false if !of_bucket.into_iter().flatten().all(is_plain) => {
-                "The access key, its secret or the region is empty, or has a space or a character outside ASCII."
-            }
-            _ => return Ok(()),
-        }))
-    }
+/// Validates the request.
+pub fn address_of(request: &DestinationRequest) -> Result<Address, Exception> {
+    check(request)?;
+    Ok(
+        match request
+            .access_key_id
+            .clone()
+            .zip(request.secret_access_key.clone())
+        {
+            Some(access_key) => Address::Bucket(BucketAccess {
+                url: request.url.clone(),
+                region: region(request),
+                access_key,
+            }),
+            None => Address::Directory(request.url.clone().into()),
+        },
+    )
+}
 
-    /// Validates the request.
-    pub fn address(&self) -> Result<Address, Exception> {
-        self.check()?;
-        Ok(
-            match self
-                .access_key_id
-                .clone()
-                .zip(self.secret_access_key.clone())
-            {
-                Some(access_key) => Address::Bucket(BucketAccess {
-                    url: self.url.clone(),
-                    region: self.region(),
-                    access_key,
-                }),
-                None => Address::Directory(self.url.clone().into()),
-            },
-        )
-    }
+fn region(request: &DestinationRequest) -> String {
+    request.region.clone().unwrap_or_else(|| REGION.to_owned())
+}
 
-    fn region(&self) -> String {
-        self.region.clone().unwrap_or_else(|| REGION.to_owned())
-    }
-
-    /// Adds or replaces the destination's row.
-    pub fn store(
-        &self,
-        state: &State,
-        keychain: &Keychain,
-        changes: &mut Changes,
-    ) -> Result<(), Exception> {
-        self.check()?;
-        let key = RowKey::new(Destination::KIND, &self.name);
-        let secret = self
-            .secret_access_key
-            .as_ref()
-            .map(|secret| Encrypted::new(keychain, &key, secret));
-        let destination = Destination {
-            url: self.url.clone(),
-            region: self.region(),
-            access_key: self.access_key_id.clone().zip(secret),
-            listed_by: None,
-            failure: None,
-        };
-        changes.put(&Record::upsert(state, &self.name, destination));
-        Ok(())
-    }
+/// Adds or replaces the destination's row.
+pub fn store(
+    request: &DestinationRequest,
+    state: &State,
+    keychain: &Keychain,
+    changes: &mut Changes,
+) -> Result<(), Exception> {
+    check(request)?;
+    let key = RowKey::new(Destination::KIND, &request.name);
+    let secret = request
+        .secret_access_key
+        .as_ref()
+        .map(|secret| Encrypted::new(keychain, &key, secret));
+    let destination = Destination {
+        url: request.url.clone(),
+        region: region(request),
+        access_key: request.access_key_id.clone().zip(secret),
+        listed_by: None,
+        failure: None,
+    };
+    changes.put(&Record::upsert(state, &request.name, destination));
+    Ok(())
 }
 
 /// Parses the input of CheckBackupDestination, which is the same as the input of PutBackupDestination.
 pub fn to_check(_: &Context<'_>, input: Input) -> Result<Address, Exception> {
-    input.read::<PutRequest>()?.address()
+    address_of(&input.read()?)
 }
 
 fn check_not_off_site(state: &State, name: &str) -> Result<(), Exception> {
@@ -200,25 +191,19 @@ fn check_not_off_site(state: &State, name: &str) -> Result<(), Exception> {
 
 pub fn put(
     cx: &Context<'_>,
-    request: PutRequest,
+    request: DestinationRequest,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     if cx.state.mode() == Mode::Active {
         check_not_off_site(cx.state, &request.name)?;
     }
-    request.store(cx.state, cx.keychain, changes)?;
+    store(&request, cx.state, cx.keychain, changes)?;
     Ok(Empty {})
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DeleteRequest {
-    name: String,
 }
 
 pub fn delete(
     cx: &Context<'_>,
-    DeleteRequest { name }: DeleteRequest,
+    DeleteBackupDestination { name }: DeleteBackupDestination,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let destination = find(cx.state, &name)?.ok_or_else(|| {

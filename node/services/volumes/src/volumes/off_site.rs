@@ -8,8 +8,10 @@ use quorate_core::ids::ClusterName;
 use quorate_core::restoration::Mode;
 use quorate_core::state::Instance;
 use quorate_core::{Millis, State};
+use quorate_operations::admin;
+use quorate_operations::admin::PutOffSiteBackup;
+use quorate_operations::admin::StartOffSiteBackup;
 use quorate_resources::Empty;
-use quorate_responses::admin;
 use quorate_services_base::condition::{Condition, span};
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
@@ -18,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::choice;
 use super::condition::OVERDUE_MS;
-use super::destinations::{Destination, PutRequest};
+use super::destinations::Destination;
 use super::ownership::{Descriptor, RepositoryId, identity};
 use super::policy::{BLOB_STORE, Policy, expression, next_time};
 use super::repository::{Location, StoredFiles, is_missing};
@@ -357,18 +359,6 @@ impl Plan {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Request {
-    /// Optional once the off-site backup is set up.
-    url: Option<String>,
-    region: Option<String>,
-    access_key_id: Option<String>,
-    secret_access_key: Option<String>,
-    schedule: Option<String>,
-    keep_daily: Option<usize>,
-}
-
 fn existing(state: &State) -> Result<Record<OffSite>, Exception> {
     OffSite::of(state).ok_or_else(|| {
         Exception::client(
@@ -400,8 +390,12 @@ fn request_backup(
     Ok(Empty {})
 }
 
-pub fn put(cx: &Context<'_>, request: Request, changes: &mut Changes) -> Result<Empty, Exception> {
-    let Request {
+pub fn put(
+    cx: &Context<'_>,
+    request: PutOffSiteBackup,
+    changes: &mut Changes,
+) -> Result<Empty, Exception> {
+    let PutOffSiteBackup {
         url,
         region,
         access_key_id,
@@ -431,14 +425,14 @@ pub fn put(cx: &Context<'_>, request: Request, changes: &mut Changes) -> Result<
                 }
                 row.data.complete_at = None;
             }
-            PutRequest {
+            let destination = admin::DestinationRequest {
                 name: DESTINATION.to_owned(),
                 url,
                 region,
                 access_key_id,
                 secret_access_key,
-            }
-            .store(cx.state, cx.keychain, changes)?;
+            };
+            super::destinations::store(&destination, cx.state, cx.keychain, changes)?;
             row
         }
         None if region.or(access_key_id).or(secret_access_key).is_some() => {
@@ -466,16 +460,9 @@ pub fn put(cx: &Context<'_>, request: Request, changes: &mut Changes) -> Result<
     request_backup(cx, row, changes)
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct StartRequest {
-    #[serde(default)]
-    verify: bool,
-}
-
 pub fn start(
     cx: &Context<'_>,
-    request: StartRequest,
+    request: StartOffSiteBackup,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let mut row = existing(cx.state)?;

@@ -2,36 +2,21 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::check_at_most;
+use quorate_operations::admin;
+use quorate_operations::admin::ConfigureVolumeBackups;
+use quorate_operations::admin::VolumeJobRequest;
 use quorate_resources::Empty;
-use quorate_responses::admin;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, refuse_members};
 use quorate_services_base::{clusters, instances};
-use serde::Deserialize;
 
-use super::describe::{self, JobRequest};
-use super::policy::{SHARED_SETTINGS, Settings};
+use super::describe::{self};
+use super::policy::SHARED_SETTINGS;
 use super::rows::{JobKind, JobOptions, Volume};
 use super::start::Order;
 use super::users::Users;
 
 const LIST_MAX: usize = 1000;
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase", deny_unknown_fields)]
-pub struct StartRequest {
-    cluster: Option<String>,
-    name: String,
-    other_names: Vec<String>,
-    backup: Option<String>,
-    new_name: Option<String>,
-    container_instance: Option<String>,
-    excluded_instances: Vec<String>,
-    only: bool,
-    skip_damaged: bool,
-    leave_host_data: bool,
-    all_backups: bool,
-}
 
 /// Validates a volume name by ECS's rule. A replica's index may follow the name.
 pub(super) fn check_name(name: &str) -> Result<(), Exception> {
@@ -46,7 +31,7 @@ pub(super) fn check_name(name: &str) -> Result<(), Exception> {
 /// Starts a job. Each kind of job has its own operation, and they all share this handler.
 pub fn start(
     cx: &Context<'_>,
-    request: StartRequest,
+    request: VolumeJobRequest,
     changes: &mut Changes,
 ) -> Result<admin::VolumeJob, Exception> {
     let kind = match cx.operation {
@@ -110,7 +95,7 @@ pub fn start(
 }
 
 /// Checks that the members of the request suit this kind of job.
-fn check_members(kind: JobKind, request: &StartRequest) -> Result<(), Exception> {
+fn check_members(kind: JobKind, request: &VolumeJobRequest) -> Result<(), Exception> {
     let has_target = matches!(kind, JobKind::Restore | JobKind::Recover | JobKind::Move);
     refuse_members(&[
         ("only", kind != JobKind::Restore && request.only),
@@ -156,10 +141,10 @@ fn check_members(kind: JobKind, request: &StartRequest) -> Result<(), Exception>
 
 pub fn cancel(
     cx: &Context<'_>,
-    request: JobRequest,
+    request: admin::VolumeJobId,
     changes: &mut Changes,
 ) -> Result<admin::VolumeJob, Exception> {
-    let mut job = request.find(cx)?;
+    let mut job = describe::find_job(cx, &request)?;
     if job.data.phase().is_none() {
         return Err(Exception::invalid_parameter(
             "The job has already ended, so it cannot be cancelled.",
@@ -170,21 +155,9 @@ pub fn cancel(
     Ok(describe::shown_job(cx.state, &job))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ConfigureRequest {
-    cluster: Option<String>,
-    name: String,
-    /// An empty value resets a setting to its label or its default.
-    settings: Settings,
-    /// Ends the warning about shortened retention or an emptied volume.
-    #[serde(default)]
-    acknowledge: bool,
-}
-
 pub fn configure(
     cx: &Context<'_>,
-    request: ConfigureRequest,
+    request: ConfigureVolumeBackups,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;

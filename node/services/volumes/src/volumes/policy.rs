@@ -5,12 +5,11 @@ use std::ops::RangeInclusive;
 
 use quorate_aws::exception::Exception;
 use quorate_core::Millis;
-use quorate_core::documents::definition::features::STICKY_LABEL;
 use quorate_resources::copy_mark::PAUSE_LIMIT_REACHED;
-use quorate_services_base::json::{items, text};
+use quorate_resources::task_definition::STICKY_LABEL;
+use quorate_resources::task_definition::{self, TaskDefinition};
 use quorate_services_base::schedule_expression::Expression;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 use super::rows::{Backup, Volume};
 
@@ -297,42 +296,34 @@ impl Policy {
 }
 
 /// The backup settings in the labels of one entry of a task definition's `volumes`.
-pub(super) fn of_labels(volume: &Value) -> Settings {
-    let labels = volume["dockerVolumeConfiguration"]["labels"]
-        .as_object()
-        .into_iter()
-        .flatten();
-    labels
+pub(super) fn of_labels(volume: &task_definition::Volume) -> Settings {
+    volume
+        .labels()
+        .iter()
         .filter_map(|(key, value)| {
             Some((
                 key.strip_prefix(LABEL_PREFIX)?
                     .strip_prefix('.')
                     .unwrap_or(key)
                     .to_owned(),
-                text(value).to_owned(),
+                value.clone(),
             ))
         })
         .collect()
 }
 
 /// Rejects a task definition whose backup labels would have no effect.
-pub fn check_labels(definition: &Map<String, Value>) -> Result<(), Exception> {
-    for volume in definition.get("volumes").into_iter().flat_map(items) {
+pub fn check_labels(definition: &TaskDefinition) -> Result<(), Exception> {
+    for volume in &definition.volumes {
         let settings = of_labels(volume);
-        if !settings.is_empty()
-            && volume["dockerVolumeConfiguration"]["labels"][STICKY_LABEL] != "true"
-        {
+        if !settings.is_empty() && !volume.has_sticky_label() {
             return Err(Exception::client(format!(
                 "Volume '{}' has {LABEL_PREFIX} labels, which need {STICKY_LABEL}=true.",
-                text(&volume["name"])
+                volume.name
             )));
         }
         Policy::parse(&settings).map_err(|why| {
-            Exception::invalid_parameter(format!(
-                "Volume '{}': {}",
-                text(&volume["name"]),
-                why.message()
-            ))
+            Exception::invalid_parameter(format!("Volume '{}': {}", volume.name, why.message()))
         })?;
     }
     Ok(())

@@ -7,8 +7,10 @@ use quorate_aws::input::Input;
 use quorate_core::State;
 use quorate_core::ids::ClusterName;
 use quorate_core::table::RowKey;
+use quorate_operations::admin;
+use quorate_operations::admin::GetVolumePassword;
+use quorate_operations::admin::ReadVolumeRepository;
 use quorate_resources::blobs::{Blob, Digest};
-use quorate_responses::admin;
 pub use quorate_services_base::backup_destination::BucketAccess;
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
@@ -307,18 +309,9 @@ pub fn check_room(state: &State, files: &StoredFiles, bytes: u64) -> Result<(), 
     })
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Request {
-    cluster: Option<String>,
-    name: String,
-    /// Chooses among the volume's repositories. The default is the newest backup.
-    backup: Option<String>,
-}
-
 pub fn get_password(
     cx: &Context<'_>,
-    request: Request,
+    request: GetVolumePassword,
 ) -> Result<admin::VolumeRepository, Exception> {
     let volume = describe::existing(
         cx.state,
@@ -365,17 +358,6 @@ pub fn get_password(
     })
 }
 
-/// The input of ReadVolumeRepository, which lists the files, or reads one file from the offset `start`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReadRequest {
-    cluster: Option<String>,
-    name: String,
-    path: Option<String>,
-    #[serde(default)]
-    start: u32,
-}
-
 /// The answer to ReadVolumeRepository, or the file that the node must read for it.
 pub enum Read {
     List(admin::VolumeRepositoryFiles),
@@ -388,7 +370,7 @@ pub enum Read {
 
 impl Read {
     pub fn of(cx: &Context<'_>, input: Input) -> Result<Self, Exception> {
-        let request: ReadRequest = input.read()?;
+        let request: ReadVolumeRepository = input.read()?;
         let cluster = &clusters::existing(cx, request.cluster.as_deref())?.name;
         let volume = describe::existing(cx.state, cluster, &request.name)?;
         if volume

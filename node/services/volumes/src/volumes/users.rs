@@ -10,10 +10,9 @@ use quorate_core::documents::definition::features::local_data;
 use quorate_core::ids::ClusterName;
 use quorate_core::network::NetworkRequest;
 use quorate_core::placement::{Need, Pool, Problem, Rules, place_on};
-use quorate_core::state::{Instance, InstanceStatus, Service, ServiceStatus, TaskDefinition};
+use quorate_core::state::{Instance, InstanceStatus, RegisteredDefinition, Service, ServiceStatus};
 use quorate_resources::extensions::COLOCATION_SUFFIX;
 use quorate_resources::stateful::{REPLICAS_MAX, split_volume_name, volume_name};
-use quorate_services_base::json::items;
 
 use super::off_site::OffSite;
 use super::policy::{BLOB_STORE, COMMAND_SETTINGS, Policy, SHARED_SETTINGS, Settings, of_labels};
@@ -25,7 +24,7 @@ pub struct Users<'a> {
     state: &'a State,
     cluster: &'a ClusterName,
     /// Each user's task definition, and its service unless it is a standalone task.
-    all: Vec<(&'a TaskDefinition, Option<&'a Service>)>,
+    all: Vec<(&'a RegisteredDefinition, Option<&'a Service>)>,
     /// The places in `all` of each volume's users.
     by_volume: BTreeMap<&'a str, BTreeSet<usize>>,
 }
@@ -62,7 +61,7 @@ impl<'a> Users<'a> {
                 .chain(further)
                 .map(move |index| (definition.of_replica(index), service))
         });
-        let all: Vec<(&TaskDefinition, _)> = all.collect();
+        let all: Vec<(&RegisteredDefinition, _)> = all.collect();
         let mut by_volume = BTreeMap::<&str, BTreeSet<usize>>::new();
         for (place, &(definition, _)) in all.iter().enumerate() {
             for name in &definition.spec.sticky_volumes {
@@ -80,7 +79,7 @@ impl<'a> Users<'a> {
     fn mounting(
         &self,
         name: &str,
-    ) -> impl Iterator<Item = &(&'a TaskDefinition, Option<&'a Service>)> {
+    ) -> impl Iterator<Item = &(&'a RegisteredDefinition, Option<&'a Service>)> {
         let places = self.by_volume.get(name).into_iter().flatten();
         places.map(|place| &self.all[*place])
     }
@@ -164,7 +163,7 @@ impl<'a> Users<'a> {
     }
 
     /// The backup settings that `definition` would change for a volume that has data or backups.
-    pub fn settings_changed_by(&self, definition: &TaskDefinition) -> Vec<String> {
+    pub fn settings_changed_by(&self, definition: &RegisteredDefinition) -> Vec<String> {
         let names = &definition.spec.sticky_volumes;
         let mut members = BTreeSet::new();
         for name in names {
@@ -263,9 +262,7 @@ impl<'a> Users<'a> {
         let found = self.mounting(name).find_map(|(definition, service)| {
             Some((
                 &(*service)?.key.name,
-                local_data(&definition.document.object())
-                    .into_iter()
-                    .next()?,
+                local_data(definition.parsed()).into_iter().next()?,
             ))
         });
         found.map_or(Ok(()), |(service, place)| Err(format!(
@@ -398,11 +395,10 @@ pub(super) fn combined_policy(
     Policy::parse(&settings)
 }
 
-fn labels_in(definition: &TaskDefinition, name: &str) -> Settings {
-    let document = definition.document.object();
-    let mut volumes = document.get("volumes").into_iter().flat_map(items);
-    volumes
-        .find(|it| it["name"] == name)
+fn labels_in(definition: &RegisteredDefinition, name: &str) -> Settings {
+    definition
+        .parsed()
+        .volume(name)
         .map(of_labels)
         .unwrap_or_default()
 }

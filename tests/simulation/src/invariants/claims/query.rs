@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use quorate_core::State;
 use quorate_core::ids::{ClusterName, DefinitionId, Family, InstanceId, ServiceKey, TaskId};
 use quorate_core::state::{
-    ClusterStatus, DefinitionStatus, Instance, InstanceStatus, Task, TaskDefinition, TaskStatus,
-    WaitingTask,
+    ClusterStatus, DefinitionStatus, Instance, InstanceStatus, RegisteredDefinition, Task,
+    TaskStatus, WaitingTask,
 };
 use quorate_judge::history::last_part;
 use serde_json::{Value, json};
@@ -282,7 +282,7 @@ fn task_ids(state: &State, cluster: &str, filter: &Value) -> Value {
     listed(ids.iter().map(ToString::to_string).collect(), limit(filter))
 }
 
-fn definition_named<'a>(state: &'a State, text: &str) -> Option<&'a TaskDefinition> {
+fn definition_named<'a>(state: &'a State, text: &str) -> Option<&'a RegisteredDefinition> {
     if text.contains(':') {
         return text
             .parse::<DefinitionId>()
@@ -296,7 +296,7 @@ fn definition_named<'a>(state: &'a State, text: &str) -> Option<&'a TaskDefiniti
     active.max_by_key(|one| one.id.revision)
 }
 
-fn definition(definition: &TaskDefinition) -> Value {
+fn definition(definition: &RegisteredDefinition) -> Value {
     json!([definition.id.to_string(), definition.status.as_str()])
 }
 

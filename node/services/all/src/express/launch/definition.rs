@@ -4,25 +4,30 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_aws::exception::Exception;
 use quorate_core::State;
+use quorate_core::documents::definition::features::is_set;
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{ImagePin, InstanceStatus, TaskDefinition};
+use quorate_core::state::{ImagePin, InstanceStatus, RegisteredDefinition};
 use quorate_core::table::RowKey;
+use quorate_operations::admin::LaunchRequest;
 use quorate_resources::Resource as _;
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
+use quorate_resources::object;
 use quorate_resources::profile::{self, PIN_LABEL, Profile};
-use quorate_responses::admin::LaunchRequest;
+use quorate_resources::task_definition::{
+    ContainerDefinition, KeyValuePair, MountPoint, NetworkMode, Secret, TaskDefinition, Volume,
+};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
 use quorate_services_base::ownership;
 use quorate_services_base::request::derived_id;
 use quorate_services_ecs::ecs::express::definition::CONTAINER;
-use serde_json::{Value, json};
+use serde_json::Map;
+use serde_json::Value;
 
 use crate::express::{Express, row};
 use crate::image_pins;
 use crate::ingress::operations::usage;
 
-const RESERVED_MIB: u32 = 64;
+const RESERVED_MIB: i64 = 64;
 /// Bounds the work before the definition's size is checked.
 const VOLUMES_MAX: usize = 100;
 
@@ -48,24 +53,20 @@ pub(crate) fn available_family(state: &State, key: &ServiceKey, plain: &str) -> 
     }
 }
 
-/// The definition as JSON, or null.
-pub(super) fn document(definition: Option<&TaskDefinition>) -> Value {
-    definition.map(|it| it.document.object()).into()
+/// A copy of the definition, or an empty definition.
+pub(super) fn document(definition: Option<&RegisteredDefinition>) -> TaskDefinition {
+    definition.map(|it| it.parsed().clone()).unwrap_or_default()
 }
 
-pub(super) fn main_container(definition: &Value) -> &Value {
-    items(&definition["containerDefinitions"])
-        .iter()
-        .find(|it| it["name"] == CONTAINER)
-        .unwrap_or(&Value::Null)
-}
-
-fn mounts_of(definition: &Value) -> Mounts {
-    let all = items(&main_container(definition)["mountPoints"]).iter();
+fn mounts_of(definition: &TaskDefinition) -> Mounts {
+    let all = definition
+        .container(CONTAINER)
+        .into_iter()
+        .flat_map(|main| &main.mount_points);
     all.map(|it| {
         (
-            text(&it["containerPath"]).trim_end_matches('/').to_owned(),
-            text(&it["sourceVolume"]).to_owned(),
+            it.container_path.as_str().trim_end_matches('/').to_owned(),
+            it.source_volume.clone(),
         )
     })
     .collect()
@@ -73,7 +74,7 @@ fn mounts_of(definition: &Value) -> Mounts {
 
 /// Stored data depends on this name, so it must never change.
 fn volume_name(service: &str, path: &str) -> String {
-    format!("{service}_{}", quorate_responses::project::unique(path))
+    format!("{service}_{}", quorate_operations::project::unique(path))
 }
 
 /// The volumes of the running definition `before` are kept, so that a forgotten flag loses no data.
@@ -81,7 +82,7 @@ pub(super) fn mounts(
     state: &State,
     key: &ServiceKey,
     request: &LaunchRequest,
-    before: &Value,
+    before: &TaskDefinition,
 ) -> Result<Mounts, Exception> {
     if request.volumes.len() > VOLUMES_MAX {
         return Err(usage(format!(
@@ -128,8 +129,8 @@ pub(super) fn build(
     key: &ServiceKey,
     request: &LaunchRequest,
     mounts: &Mounts,
-    before: &Value,
-) -> Value {
+    before: &TaskDefinition,
+) -> TaskDefinition {
     let mut variables = request.environment.clone();
     let runs_processes = request.is_dev
         && state.instances_in(&key.cluster).any(|it| {
@@ -147,33 +148,53 @@ pub(super) fn build(
         .entry(REQUIRE_MOUNTS_LABEL.to_owned())
         .or_insert_with(|| "true".to_owned());
     labels.insert(profile::LABEL.to_owned(), Profile::default().to_label());
-    let container = json!({
-        "name": CONTAINER, "image": request.image, "command": request.command, "dockerLabels": labels,
-        "portMappings": [{"name": "main", "containerPort": request.container_port}],
-        "memory": request.memory, "memoryReservation": request.memory.is_none().then_some(RESERVED_MIB), "stopTimeout": profile::STOP_TIMEOUT_S,
-        "environment": Vec::from_iter(variables.iter().map(|(name, value)| json!({"name": name, "value": value}))),
-        "secrets": Vec::from_iter(request.secrets.iter().map(|(name, from)| json!({"name": name, "valueFrom": from}))),
-        "mountPoints": Vec::from_iter(mounts.iter().map(|(path, volume)| json!({"containerPath": path, "sourceVolume": volume}))),
-    });
-    let sticky =
-        json!({"scope": "shared", "autoprovision": true, "labels": {"quorate.sticky": "true"}});
+    let container = ContainerDefinition {
+        name: CONTAINER.to_owned(),
+        image: request.image.clone(),
+        command: request.command.clone(),
+        docker_labels: labels,
+        port_mappings: vec![quorate_services_ecs::ecs::express::definition::main_port(
+            request.container_port.into(),
+        )],
+        memory: request.memory.map(i64::from),
+        memory_reservation: request.memory.is_none().then_some(RESERVED_MIB),
+        stop_timeout: Some(profile::STOP_TIMEOUT_S.into()),
+        environment: variables
+            .into_iter()
+            .map(|(name, value)| KeyValuePair { name, value })
+            .collect(),
+        secrets: request
+            .secrets
+            .iter()
+            .map(|(name, from)| Secret::new(name, from))
+            .collect(),
+        mount_points: mounts
+            .iter()
+            .map(|(path, volume)| MountPoint::new(volume, path, false))
+            .collect(),
+        ..ContainerDefinition::default()
+    };
     let volumes = BTreeSet::from_iter(mounts.values())
         .into_iter()
         .map(|name| {
-            let kept = items(&before["volumes"])
-                .iter()
-                .find(|it| it["name"] == **name);
-            kept.cloned()
-                .unwrap_or_else(|| json!({"name": name, "dockerVolumeConfiguration": sticky}))
+            before
+                .volume(name)
+                .cloned()
+                .unwrap_or_else(|| Volume::sticky(name))
         });
-    let mode = before["networkMode"]
-        .as_str()
-        .unwrap_or(if request.is_dev || !before.is_null() {
-            "bridge"
-        } else {
-            "awsvpc"
-        });
-    json!({"family": family(state, key), "networkMode": mode, "containerDefinitions": [container], "volumes": Vec::from_iter(volumes)})
+    let is_first = before.container_definitions.is_empty();
+    let usual_mode = if is_first && !request.is_dev {
+        NetworkMode::Awsvpc
+    } else {
+        NetworkMode::Bridge
+    };
+    TaskDefinition {
+        family: family(state, key),
+        network_mode: Some(before.network_mode.unwrap_or(usual_mode)),
+        container_definitions: vec![container],
+        volumes: volumes.collect(),
+        ..TaskDefinition::default()
+    }
 }
 
 /// Labels the main container with its image pin. The image keeps its digest until its reference changes or the launch is forced.
@@ -181,16 +202,16 @@ pub(super) fn pin_image(
     cx: &Context<'_>,
     key: &ServiceKey,
     is_forced: bool,
-    before: &Value,
-    definition: &mut Value,
+    before: &TaskDefinition,
+    definition: &mut TaskDefinition,
 ) {
     let owner = RowKey::new(Express::KIND, &row::id(key));
-    let container = &mut definition["containerDefinitions"][0];
+    let container = &mut definition.container_definitions[0];
     if !cx.state.is_migrated() || !image_pins::is_movable(container) {
         return;
     }
-    let image = text(&container["image"]);
-    let old = Some(main_container(before)).filter(|it| it["image"] == image);
+    let image = container.image.as_str();
+    let old = before.container(CONTAINER).filter(|it| it.image == image);
     let kept = old.and_then(|it| {
         image_pins::label_of(it)
             .map(str::to_owned)
@@ -203,42 +224,55 @@ pub(super) fn pin_image(
             &format!("{:.9}", derived_id("", cx.request.to_string())),
         )
     };
-    container["dockerLabels"][PIN_LABEL] = label.unwrap_or_else(fresh).into();
+    container.set_label(PIN_LABEL, label.unwrap_or_else(fresh));
 }
 
 /// Names what the registered definition `before` has and `after` lacks. It shows no value, because values can be secret.
-pub(super) fn removed(before: &Value, after: &Value) -> Vec<String> {
-    const LISTS: [(&str, &str); 4] = [
-        ("environment", "variable"),
-        ("secrets", "secret"),
-        ("volumes", "mount of the volume"),
-        ("containerDefinitions", "container"),
-    ];
-    let is_set = quorate_core::documents::definition::features::is_set;
-    let mut all = Vec::new();
-    for (old, new) in [
-        (main_container(before), main_container(after)),
-        (before, after),
-    ] {
-        for (member, value) in old.as_object().into_iter().flatten() {
-            if let Some((_, what)) = LISTS.iter().find(|it| it.0 == member) {
-                let kept =
-                    BTreeSet::from_iter(items(&new[member]).iter().map(|it| text(&it["name"])));
-                let names = items(value).iter().map(|it| text(&it["name"]));
-                all.extend(
-                    names
-                        .filter(|it| !kept.contains(it))
-                        .map(|it| format!("the {what} {it}")),
-                );
-            } else if is_set(value) && !is_set(&new[member]) {
-                match member.as_str() {
-                    "memoryReservation" => {}
-                    "memory" => all.push("the memory limit".to_owned()),
-                    "command" => all.push("the command".to_owned()),
-                    other => all.push(format!("the setting {other}")),
-                }
-            }
-        }
-    }
+pub(super) fn removed(before: &TaskDefinition, after: &TaskDefinition) -> Vec<String> {
+    let old = before.container(CONTAINER).cloned().unwrap_or_default();
+    let new = after.container(CONTAINER).cloned().unwrap_or_default();
+    let mut all = lost_settings(&object(&old), &object(&new));
+    all.extend(lost_items(
+        "variable",
+        &old.environment,
+        &new.environment,
+        |variable| &variable.name,
+    ));
+    all.extend(lost_items("secret", &old.secrets, &new.secrets, |secret| {
+        &secret.name
+    }));
+    all.extend(lost_items(
+        "container",
+        &before.container_definitions,
+        &after.container_definitions,
+        |container| &container.name,
+    ));
+    all.extend(lost_settings(&before.to_object(), &after.to_object()));
+    all.extend(lost_items(
+        "mount of the volume",
+        &before.volumes,
+        &after.volumes,
+        |volume| &volume.name,
+    ));
     all
+}
+
+fn lost_items<T>(what: &str, old: &[T], new: &[T], name: fn(&T) -> &String) -> Vec<String> {
+    let kept = BTreeSet::from_iter(new.iter().map(name));
+    let lost = old.iter().map(name).filter(|name| !kept.contains(name));
+    lost.map(|name| format!("the {what} {name}")).collect()
+}
+
+/// The members that `old` sets and `new` does not, apart from the lists that [`lost_items`] compares.
+fn lost_settings(old: &Map<String, Value>, new: &Map<String, Value>) -> Vec<String> {
+    let lost = old
+        .iter()
+        .filter(|(member, value)| is_set(value) && !new.get(*member).is_some_and(is_set));
+    lost.filter_map(|(member, _)| match member.as_str() {
+        "environment" | "secrets" | "volumes" | "memoryReservation" => None,
+        "memory" => Some("the memory limit".to_owned()),
+        "command" => Some("the command".to_owned()),
+        other => Some(format!("the setting {other}")),
+    })
+    .collect()
 }

@@ -1,80 +1,73 @@
 //! Carries over what a later launch omits, so that a forgotten flag removes no secret, variable or limit.
 
 use quorate_aws::exception::Exception;
+use quorate_operations::admin::LaunchRequest;
 use quorate_resources::extensions::IMAGE_ID_LABEL;
-use quorate_responses::admin::LaunchRequest;
-use quorate_services_base::json::{items, text};
-use serde_json::Value;
+use quorate_resources::task_definition::{ContainerDefinition, PortMapping, TaskDefinition};
 
-use super::definition::main_container;
 use crate::ingress::operations::usage;
+use quorate_services_ecs::ecs::express::definition::CONTAINER;
 
 /// Fills in the request from `before`, the definition that the service runs.
 pub(super) fn complete_request(
     request: &mut LaunchRequest,
-    before: &Value,
+    before: &TaskDefinition,
 ) -> Result<(), Exception> {
-    let old = main_container(before);
-    let pairs = |list: &str, value: &str| {
-        Vec::from_iter(
-            items(&old[list])
-                .iter()
-                .map(|it| (text(&it["name"]).to_owned(), text(&it[value]).to_owned())),
-        )
-    };
-    let (variables, secrets) = (pairs("environment", "value"), pairs("secrets", "valueFrom"));
     let is_given = |name: &String| {
         request.environment.contains_key(name) || request.secrets.iter().any(|it| it.0 == *name)
     };
     if let Some(name) = request.unset.iter().find(|name| is_given(name)) {
         return Err(usage(format!("{name:.128} cannot be both set and unset.")));
     }
-    if request.reset || old.is_null() {
+    let Some(old) = before.container(CONTAINER) else {
+        return Ok(());
+    };
+    if request.reset {
         return Ok(());
     }
+    let variables = old
+        .environment
+        .iter()
+        .map(|variable| (variable.name.clone(), variable.value.clone()));
+    let secrets = old
+        .secrets
+        .iter()
+        .map(|secret| (secret.name.clone(), secret.value_from.clone()));
     // PORT follows the container's port.
     let is_kept = |(name, _): &(String, String)| {
         name != "PORT" && !is_given(name) && !request.unset.contains(name)
     };
-    let variables = Vec::from_iter(variables.into_iter().filter(is_kept));
-    let secrets = Vec::from_iter(secrets.into_iter().filter(is_kept));
+    let variables = Vec::from_iter(variables.filter(is_kept));
+    let secrets = Vec::from_iter(secrets.filter(is_kept));
     request.environment.extend(variables);
     // The order stays, so that repeating a launch changes nothing.
     let position = |name: &str| {
-        items(&old["secrets"])
+        old.secrets
             .iter()
-            .position(|it| it["name"] == name)
+            .position(|it| it.name == name)
             .unwrap_or(usize::MAX)
     };
     request.secrets.extend(secrets);
     request.secrets.sort_by_key(|(name, _)| position(name));
-    request.memory = request
-        .memory
-        .or_else(|| old["memory"].as_u64()?.try_into().ok());
+    request.memory = request.memory.or_else(|| old.memory?.try_into().ok());
     if request.command.is_empty() {
-        request.command = items(&old["command"])
-            .iter()
-            .map(|word| text(word).to_owned())
-            .collect();
+        request.command.clone_from(&old.command);
     }
-    let old_port = old["portMappings"][0]["containerPort"]
-        .as_u64()
-        .and_then(|port| port.try_into().ok());
+    let old_port = old.port_mappings.first().and_then(PortMapping::port);
     if let Some(port) = old_port.filter(|_| {
-        request.is_port_guessed && repository(&request.image) == repository(text(&old["image"]))
+        request.is_port_guessed && repository(&request.image) == repository(old.image.as_str())
     }) {
         request.container_port = port;
     }
-    for (name, value) in old["dockerLabels"]
-        .as_object()
-        .into_iter()
-        .flatten()
+    for (name, value) in old
+        .docker_labels
+        .iter()
         .filter(|it| it.0 != IMAGE_ID_LABEL && it.0 != quorate_resources::profile::PIN_LABEL)
     {
         request
             .docker_labels
             .entry(name.clone())
-            .or_insert_with(|| text(value).to_owned());
+            .or_insert_with(|| value.clone());
     }
     Ok(())
 }
@@ -87,43 +80,44 @@ fn repository(image: &str) -> &str {
 }
 
 /// Adds the members, containers and volumes of `before` for which `launch` has no flag, such as roles and a CPU limit.
-pub(super) fn complete_definition(definition: &mut Value, before: &Value) {
-    fn add_missing(new: &mut Value, old: &Value) {
-        for (member, value) in old.as_object().into_iter().flatten() {
-            if new.get(member).is_none() {
-                new[member] = value.clone();
-            }
+pub(super) fn complete_definition(definition: &mut TaskDefinition, before: &TaskDefinition) {
+    let mut new = std::mem::take(definition);
+    let main = new.container_definitions.swap_remove(0);
+    let mut containers = vec![ContainerDefinition {
+        name: main.name,
+        image: main.image,
+        command: main.command,
+        docker_labels: main.docker_labels,
+        port_mappings: main.port_mappings,
+        memory: main.memory,
+        memory_reservation: main.memory_reservation,
+        stop_timeout: main.stop_timeout,
+        environment: main.environment,
+        secrets: main.secrets,
+        mount_points: main.mount_points,
+        ..before.container(CONTAINER).cloned().unwrap_or_default()
+    }];
+    containers.extend(
+        before
+            .container_definitions
+            .iter()
+            .filter(|old| old.name != CONTAINER)
+            .cloned(),
+    );
+    // A volume that only the main container mounted has been renamed by the request.
+    for old in &before.volumes {
+        let mut mounts = containers[1..]
+            .iter()
+            .flat_map(|container| &container.mount_points);
+        if new.volume(&old.name).is_none() && mounts.any(|mount| mount.source_volume == old.name) {
+            new.volumes.push(old.clone());
         }
     }
-    add_missing(
-        &mut definition["containerDefinitions"][0],
-        main_container(before),
-    );
-    add_missing(definition, before);
-    for list in ["containerDefinitions", "volumes"] {
-        let Some(own) = definition[list].as_array_mut() else {
-            continue;
-        };
-        let is_missing = |old: &&Value| own.iter().all(|new| new["name"] != old["name"]);
-        // A volume that only the main container mounted has been renamed by the request.
-        let is_used = |old: &&Value| {
-            let mut others = items(&before["containerDefinitions"])
-                .iter()
-                .filter(|it| *it != main_container(before));
-            list != "volumes"
-                || others.any(|it| {
-                    items(&it["mountPoints"])
-                        .iter()
-                        .any(|mount| mount["sourceVolume"] == old["name"])
-                })
-        };
-        let missing = Vec::from_iter(
-            items(&before[list])
-                .iter()
-                .filter(is_missing)
-                .filter(is_used)
-                .cloned(),
-        );
-        own.extend(missing);
-    }
+    *definition = TaskDefinition {
+        family: new.family,
+        network_mode: new.network_mode,
+        container_definitions: containers,
+        volumes: new.volumes,
+        ..before.clone()
+    };
 }

@@ -7,17 +7,18 @@ mod kept;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{Service, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, Service};
+use quorate_operations as api;
+use quorate_operations::Request;
+use quorate_operations::admin::{LaunchRequest, Launched};
 use quorate_resources::elbv2::{Rule, URL_TAG};
-use quorate_responses::admin::{LaunchRequest, Launched};
-use quorate_responses::ecs;
+use quorate_resources::task_definition;
+use quorate_resources::task_definition::TaskDefinition;
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::{Context, Intent, json_body};
-use quorate_services_base::json::items;
 use quorate_services_base::records::Record;
 use quorate_services_ecs::ecs::definitions;
 use quorate_services_identity::iam::task_roles::pass_role_to;
-use serde_json::{Value, json};
 
 use super::{Express, deploy, route, row};
 use crate::image_pins;
@@ -83,9 +84,11 @@ fn address(request: &LaunchRequest, before: Option<&Address>) -> Result<Address,
     operations::address(has_tls, host.unwrap_or_default(), port)
 }
 
-fn register(steps: &mut Steps<'_>, body: &Value) -> Result<TaskDefinition, Exception> {
-    let registered: ecs::DescribeTaskDefinitionResponse =
-        steps.call("ecs:RegisterTaskDefinition", body.clone())?;
+fn register(
+    steps: &mut Steps<'_>,
+    definition: &TaskDefinition,
+) -> Result<RegisteredDefinition, Exception> {
+    let registered = steps.call(definition)?;
     definitions::usable(
         &steps.current(),
         &registered.task_definition.task_definition_arn,
@@ -97,7 +100,7 @@ fn register(steps: &mut Steps<'_>, body: &Value) -> Result<TaskDefinition, Excep
 struct Wanted<'a> {
     key: &'a ServiceKey,
     address: Address,
-    definition: Value,
+    definition: TaskDefinition,
     health_path: &'a str,
     /// `None` keeps the number of tasks, and any autoscaling.
     count: Option<u64>,
@@ -250,8 +253,8 @@ fn reset_settings(request: &LaunchRequest, service: &Service, row: &Express) -> 
 
 impl Wanted<'_> {
     /// A service with a volume stops before its successor starts, so the new image must exist.
-    fn check_image(&self, cx: &Context<'_>, running: &Value) -> Result<(), Exception> {
-        if items(&self.definition["volumes"]).is_empty() {
+    fn check_image(&self, cx: &Context<'_>, running: &TaskDefinition) -> Result<(), Exception> {
+        if self.definition.volumes.is_empty() {
             return Ok(());
         }
         match missing_image(cx, running, &self.definition, None) {
@@ -282,41 +285,50 @@ impl Wanted<'_> {
     ) -> Result<Steps<'a>, Exception> {
         let cx = steps.cx;
         let arn = cx.arn_scope.service(self.key);
-        let tags = json!([{"key": URL_TAG, "value": self.address.url()}]);
+        let tags = vec![task_definition::Tag::new(URL_TAG, self.address.url())];
         if service.is_some_and(|it| address_of(it).as_ref() != Some(&self.address)) {
             // The tag needs rights on the balancer because a later update would apply it. Here the same write checks and applies it.
             let principals = steps.principals.clone();
             if steps.manages_network {
                 steps.principals.clear();
             }
-            steps.write("ecs:TagResource", json!({"resourceArn": arn, "tags": tags}))?;
+            steps.write(&api::ecs::TagResource {
+                resource_arn: arn.clone(),
+                tags: tags.clone(),
+            })?;
             steps.principals = principals;
         }
-        // A caller who manages the network does not need the infrastructure role, and gets it only with the right to pass it.
-        let role = Some(super::usual_role(cx)).filter(|it| {
-            !steps.manages_network
-                || access::check(
-                    cx,
-                    pass_role_to(cx.state, cx.arn_scope, it, super::PRINCIPAL),
-                )
-                .is_ok()
-        });
-        let mut body = match service {
-            Some(_) => json!({"serviceArn": arn}),
-            None => {
-                json!({"cluster": self.key.cluster, "serviceName": self.key.name, "tags": tags, "infrastructureRoleArn": role})
-            }
-        };
-        body["taskDefinitionArn"] = cx
+        let role = infrastructure_role(&steps);
+        let definition = cx
             .arn_scope
-            .definition(&register(&mut steps, &self.definition)?.id)
-            .into();
-        body["healthCheckPath"] = self.health_path.into();
-        if let Some(count) = self.count {
-            body["scalingTarget"] = json!({"minTaskCount": count, "maxTaskCount": count});
-        }
+            .definition(&register(&mut steps, &self.definition)?.id);
+        let scaling = self
+            .count
+            .map(|count| api::ecs::ExpressGatewayScalingTarget {
+                min_task_count: Some(count),
+                max_task_count: Some(count),
+            });
+        let call = match service {
+            Some(_) => api::ecs::UpdateExpressGatewayService {
+                service_arn: arn,
+                task_definition_arn: definition,
+                health_check_path: self.health_path.to_owned(),
+                scaling_target: scaling,
+            }
+            .to_call(),
+            None => api::ecs::CreateExpressGatewayService {
+                cluster: self.key.cluster.to_string(),
+                service_name: self.key.name.to_string(),
+                tags,
+                infrastructure_role_arn: role.clone().unwrap_or_default(),
+                task_definition_arn: definition,
+                health_check_path: self.health_path.to_owned(),
+                scaling_target: scaling,
+            }
+            .to_call(),
+        };
         let operation = crate::find("ecs", cx.operation)?;
-        let input = operation.input(&json_body(&body))?;
+        let input = operation.input(&json_body(&call.input))?;
         if let Some(denial) = access::authorize(&steps.current(), operation, &input).denial {
             return Err(denial);
         }
@@ -333,7 +345,7 @@ impl Wanted<'_> {
         let tagged = service.and(steps.state.service(self.key)).cloned();
         let owner = record.key.clone();
         let mut steps = deploy::run(steps, &input, self.key, tagged.as_ref(), record)?;
-        let containers = items(&self.definition["containerDefinitions"]).iter();
+        let containers = self.definition.container_definitions.iter();
         image_pins::create(&mut steps, &owner, &self.key.cluster, containers)?;
         let kept = steps
             .state
@@ -342,4 +354,18 @@ impl Wanted<'_> {
         image_pins::prune(&mut steps, &owner, &kept.unwrap_or_default())?;
         Ok(steps)
     }
+}
+
+/// A caller who manages the network does not need the infrastructure role, and gets it only with the right to pass it.
+fn infrastructure_role(steps: &Steps<'_>) -> Option<String> {
+    let cx = steps.cx;
+    let role = super::usual_role(cx);
+    let may_pass = || {
+        access::check(
+            cx,
+            pass_role_to(cx.state, cx.arn_scope, &role, super::PRINCIPAL),
+        )
+        .is_ok()
+    };
+    (!steps.manages_network || may_pass()).then_some(role)
 }

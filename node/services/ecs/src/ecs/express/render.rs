@@ -14,7 +14,9 @@ fn ingress_path(row: &Express) -> Value {
 
 fn configuration(cx: &Context<'_>, row: &Express, revision: &Revision) -> Option<Value> {
     let (mut shown, settings) = (
-        definition::shown(cx.state.definition(&revision.spec.definition)?),
+        quorate_resources::without_nulls(&definition::shown(
+            cx.state.definition(&revision.spec.definition)?,
+        )),
         row.settings_of(revision.id),
     );
     shown.as_object_mut()?.append(json!({

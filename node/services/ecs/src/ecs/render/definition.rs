@@ -5,13 +5,13 @@
 
 use quorate_core::ArnScope;
 use quorate_core::documents::NetworkMode;
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use serde_json::{Value, json};
 
 use super::raw_object::RawObject;
 
 /// The definition in a response.
-pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a TaskDefinition) -> RawObject<'a> {
+pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a RegisteredDefinition) -> RawObject<'a> {
     let (mut shown, spec) = (RawObject::of(&definition.document), &definition.spec);
     for list in ["volumes", "placementConstraints"] {
         shown.fill(list, json!([]));
@@ -29,7 +29,7 @@ pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a TaskDefinition) -> R
 }
 
 /// Adds the output-only members.
-fn note(shown: &mut RawObject<'_>, arn_scope: &ArnScope, definition: &TaskDefinition) {
+fn note(shown: &mut RawObject<'_>, arn_scope: &ArnScope, definition: &RegisteredDefinition) {
     let needed = definition.spec.requires_attributes.iter();
     let needed: Value = needed.map(|name| json!({ "name": name })).collect();
     shown.put("taskDefinitionArn", arn_scope.definition(&definition.id));

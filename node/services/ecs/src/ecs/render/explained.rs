@@ -4,7 +4,7 @@
 use quorate_core::ids::ClusterName;
 use quorate_core::placement::{Advantage, Refused, Row, Rules, Score, Strategy, Winner};
 use quorate_core::{ArnScope, Explained};
-use quorate_responses::admin;
+use quorate_operations::admin;
 
 use crate::ecs::refusals;
 

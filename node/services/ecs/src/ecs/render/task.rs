@@ -103,9 +103,12 @@ impl<'a> TaskJson<'a> {
             .as_mut()
             .filter(|it| it.ephemeral_storage.is_none())
         {
-            let stated = state
-                .definition(definition)
-                .and_then(|it| it.document.object().remove("ephemeralStorage"));
+            let stated = state.definition(definition).and_then(|it| {
+                it.parsed()
+                    .ephemeral_storage
+                    .as_ref()
+                    .map(quorate_resources::without_nulls)
+            });
             fargate.ephemeral_storage = stated.or_else(|| Some(json!({"sizeInGiB": 20})));
         }
         self
@@ -216,7 +219,7 @@ fn attributes<'a>(task: &'a Task, instance: &'a Instance) -> Vec<AttributeJson<'
         .map(|(name, value)| (name, value.as_str()))
         .chain(
             (task.lost_at.is_some() && task.holds_resources())
-                .then_some((quorate_responses::ecs::Attribute::LOST, "true")),
+                .then_some((quorate_operations::ecs::Attribute::LOST, "true")),
         )
         .map(|(name, value)| AttributeJson { name, value })
         .collect()

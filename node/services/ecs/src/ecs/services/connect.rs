@@ -4,7 +4,7 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_core::balancing::{Alias, AliasSpec, AppProtocol, Balancing, Connect, TargetSpec};
 use quorate_core::documents::{NetworkMode, Protocol};
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_services_base::context::Context;
 use quorate_services_base::json::{items, text};
 use quorate_services_network::cloudmap::{find_namespace, is_dns_name};
@@ -36,7 +36,7 @@ pub(crate) fn namespace_name(cx: &Context<'_>, given: &str) -> Result<String, Ex
 pub(super) fn add(
     cx: &Context<'_>,
     key: &ServiceKey,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     of_revision: &Map<String, Value>,
     balancing: &mut Balancing,
 ) -> Result<(), Exception> {
@@ -99,7 +99,7 @@ pub(super) fn add(
 }
 
 fn port(
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     service: &Value,
     group: String,
 ) -> Result<(TargetSpec, AppProtocol), Exception> {

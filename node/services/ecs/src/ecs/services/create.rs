@@ -10,7 +10,7 @@ use quorate_core::documents::{
     Controller, Document, RevisionSpec, Scheduling, ServiceSpec, Tags, tags,
 };
 use quorate_core::ids::{DeploymentId, ServiceKey, ServiceName};
-use quorate_core::state::{Cluster, ServiceStatus, TaskDefinition};
+use quorate_core::state::{Cluster, RegisteredDefinition, ServiceStatus};
 use quorate_core::{Command, Rejection, Reply};
 use quorate_services_base::context::{Context, Intent, Outcome};
 use serde::Deserialize;
@@ -168,7 +168,10 @@ fn split(mut input: Input) -> (Map<String, Value>, Map<String, Value>) {
 }
 
 /// The definition, if agents can run it.
-pub(super) fn runnable<'a>(cx: &Context<'a>, text: &str) -> Result<&'a TaskDefinition, Exception> {
+pub(super) fn runnable<'a>(
+    cx: &Context<'a>,
+    text: &str,
+) -> Result<&'a RegisteredDefinition, Exception> {
     let definition = definitions::usable(cx, text)?;
     unsupported::check_runnable(definition)?;
     quorate_services_identity::iam::task_roles::TaskRoles::of(cx)
@@ -203,7 +206,7 @@ fn launch(
 pub(super) fn deployment(
     cx: &Context<'_>,
     of: (&ServiceKey, Option<ShiftPlan>),
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     launch: Launch,
     of_revision: &Map<String, Value>,
 ) -> Result<NewDeployment, Exception> {

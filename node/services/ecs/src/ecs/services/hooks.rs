@@ -3,7 +3,7 @@
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::{Document, HookTask, PauseHook, Stage};
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use quorate_services_base::access::Author;
 use quorate_services_base::context::Context;
 use serde::Deserialize;
@@ -39,7 +39,7 @@ struct Timeout {
 pub(super) fn parse(
     cx: &Context<'_>,
     hooks: &[Hook],
-    deployed: Option<&TaskDefinition>,
+    deployed: Option<&RegisteredDefinition>,
 ) -> Result<Vec<PauseHook>, Exception> {
     if hooks.len() > HOOKS_MAX {
         return Err(Exception::invalid_parameter(format!(
@@ -53,7 +53,7 @@ impl Hook {
     fn parse(
         &self,
         cx: &Context<'_>,
-        deployed: Option<&TaskDefinition>,
+        deployed: Option<&RegisteredDefinition>,
     ) -> Result<PauseHook, Exception> {
         let runs = match (self.target_type.as_deref(), self.hook_target_arn.as_str()) {
             (Some("PAUSE"), "") => None,
@@ -94,7 +94,7 @@ impl Hook {
     fn task(
         &self,
         cx: &Context<'_>,
-        deployed: Option<&TaskDefinition>,
+        deployed: Option<&RegisteredDefinition>,
     ) -> Result<HookTask, Exception> {
         let own = deployed.filter(|one| {
             self.hook_target_arn

@@ -5,7 +5,7 @@ use quorate_core::balancing::rows::transports;
 use quorate_core::balancing::{Balancing, Route, ShiftPlan, TargetSpec};
 use quorate_core::documents::NetworkMode;
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_resources::elbv2::{Action, Listener, Rule, TargetGroup, TargetType, forwarded};
 use quorate_services_base::context::Context;
 use quorate_services_base::json::{items, text};
@@ -27,7 +27,7 @@ fn invalid(message: String) -> Exception {
 pub(super) fn balancing(
     cx: &Context<'_>,
     (key, strategy): (&ServiceKey, Option<ShiftPlan>),
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     of_revision: &Map<String, Value>,
 ) -> Result<Balancing, Exception> {
     let service = cx
@@ -200,7 +200,7 @@ fn rule(cx: &Context<'_>, arn: &str) -> Result<(String, Vec<Action>), Exception>
 
 fn group(
     cx: &Context<'_>,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     arn: &str,
 ) -> Result<Record<TargetGroup>, Exception> {
     let group = elbv2::find::<TargetGroup>(cx, arn).map_err(|_| invalid(format!("Unable to assume role and validate the specified targetGroupArn. The target group {arn} does not exist.")))?;
@@ -216,7 +216,7 @@ fn group(
 
 fn target(
     cx: &Context<'_>,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     item: &Value,
 ) -> Result<TargetSpec, Exception> {
     if !text(&item["loadBalancerName"]).is_empty() {
@@ -267,7 +267,7 @@ fn target(
 
 fn route(
     cx: &Context<'_>,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     primary: &Record<TargetGroup>,
     given: &Value,
 ) -> Result<Route, Exception> {

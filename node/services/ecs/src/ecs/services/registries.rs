@@ -6,7 +6,8 @@ use quorate_aws::input::{Input, unreadable};
 use quorate_aws::paging::Order;
 use quorate_core::documents::NetworkMode;
 use quorate_core::network::Registry;
-use quorate_core::state::{Service, ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, Service, ServiceStatus};
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::context::{Context, json_body};
 use quorate_services_base::json::{items, text};
 use quorate_services_base::records::object;
@@ -21,7 +22,7 @@ const PAGE: usize = 10;
 /// Rejects a registry that does not exist, or whose records the tasks could not fill.
 pub(super) fn check(
     cx: &Context<'_>,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     given: Option<&Value>,
 ) -> Result<(), Exception> {
     let invalid = |text: &str| Err(Exception::invalid_parameter(text.to_owned()));
@@ -34,10 +35,11 @@ pub(super) fn check(
         .ok()
         .filter(|one| one.data.arn == registry.registry_arn)
     else {
-        return invalid(&format!(
+        let text = format!(
             "The service registry {} was not found.",
             registry.registry_arn
-        ));
+        );
+        return Err(Exception::invalid_parameter(text).because(ErrorReason::NotFound));
     };
     let (name, port) = (
         registry.container_name.as_deref().unwrap_or_default(),

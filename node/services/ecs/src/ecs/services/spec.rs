@@ -8,7 +8,7 @@ use quorate_core::documents::{
     Breaker, Controller, PauseHook, Propagation, Scheduling, ServiceSpec, Stage, Threshold,
 };
 use quorate_core::monitoring::{DeploymentAlarms, EarlySuccess};
-use quorate_core::state::TaskDefinition;
+use quorate_core::state::RegisteredDefinition;
 use quorate_services_base::context::Context;
 use quorate_services_base::json::items;
 use serde::Deserialize;
@@ -186,7 +186,7 @@ impl ServiceSettings {
             rebalances: false,
             propagates: match self.propagate_tags.as_deref() {
                 Some("SERVICE") => Propagation::Service,
-                Some("TASK_DEFINITION") => Propagation::TaskDefinition,
+                Some("TASK_DEFINITION") => Propagation::RegisteredDefinition,
                 _ => Propagation::None,
             },
             managed_tags: self.enable_managed_tags,
@@ -211,7 +211,7 @@ impl ServiceSettings {
     pub(super) fn hooks(
         &self,
         cx: &Context<'_>,
-        deployed: Option<&TaskDefinition>,
+        deployed: Option<&RegisteredDefinition>,
     ) -> Result<Vec<PauseHook>, Exception> {
         let hooks = hooks::parse(cx, &self.deployment_configuration.lifecycle_hooks, deployed)?;
         self.check_stages(&hooks).map(|()| hooks)

@@ -5,7 +5,7 @@ use quorate_core::State;
 use quorate_core::balancing::Balancing;
 use quorate_core::documents::{Controller, Overrides, Scheduling, ServiceSpec};
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{ServiceStatus, TaskDefinition};
+use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_resources::stateful::{LABEL, REPLICAS_MAX, ROUTE_CHECK_LABEL};
 
 use crate::ecs::unsupported::check_sticky_service;
@@ -17,7 +17,7 @@ const DNS_LABEL_MAX: usize = 63;
 pub(super) fn check(
     state: &State,
     key: &ServiceKey,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     spec: &ServiceSpec,
 ) -> Result<(), Exception> {
     check_conversion(state, key, definition, spec).map_err(Exception::invalid_parameter)?;
@@ -68,7 +68,7 @@ fn dropped_primary(state: &State, key: &ServiceKey, count: u64) -> Option<u32> {
 fn outvoted_volume<'a>(
     state: &State,
     key: &ServiceKey,
-    definition: &'a TaskDefinition,
+    definition: &'a RegisteredDefinition,
 ) -> Option<&'a String> {
     // The tasks of a deleted service are about to stop.
     let active = state
@@ -91,7 +91,7 @@ fn outvoted_volume<'a>(
 fn check_conversion(
     state: &State,
     key: &ServiceKey,
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     spec: &ServiceSpec,
 ) -> Result<(), String> {
     let is_stateful = definition.spec.stateful.is_some();
@@ -144,7 +144,7 @@ fn check_conversion(
 
 /// Refuses a proxy that would bypass the route check or expose a private port.
 pub(super) fn check_balancing(
-    definition: &TaskDefinition,
+    definition: &RegisteredDefinition,
     balancing: &Balancing,
 ) -> Result<(), Exception> {
     let Some(stateful) = &definition.spec.stateful else {

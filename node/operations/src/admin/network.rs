@@ -1,6 +1,14 @@
 //! The task network and load balancing.
 
 responses! {
+    /// The response of CreateNetworkResource.
+    pub struct NetworkResource {
+        pub id: String,
+        pub vpc_id: String,
+        pub cidr_block: Option<ipnet::Ipv4Net>,
+        pub existed: bool,
+    }
+
     /// The response of StartNetworkCheck.
     pub struct NetworkCheck {
         pub round: u64,

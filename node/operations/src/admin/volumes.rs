@@ -111,6 +111,16 @@ responses! {
         pub summary: String,
     }
 
+    pub struct CheckedDestination {
+        /// Absent in a drill, which writes nothing.
+        pub may_delete: Option<bool>,
+    }
+
+    pub struct RefreshedBackups {
+        /// The destinations that did not answer in time.
+        pub late_destinations: Vec<String>,
+    }
+
     pub struct BackupDestinationList {
         /// URLs by name.
         pub destinations: BTreeMap<String, String>,

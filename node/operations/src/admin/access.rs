@@ -30,6 +30,11 @@ responses! {
         pub access_key: AccessKey,
     }
 
+    /// The response of CreateLimitedUser.
+    pub struct CreatedUser {
+        pub user_name: String,
+    }
+
     /// The response of ListAccessKeys.
     pub struct AccessKeyList {
         pub access_keys: Vec<AccessKey>,
@@ -110,6 +115,11 @@ responses! {
         pub container_instance_arn: String,
         pub hostname: String,
         pub agent_connected: bool,
+    }
+
+    /// The response of DistributeKeyFile.
+    pub struct DistributedKey {
+        pub fingerprint: String,
     }
 
     /// The response of SecureCluster, RotateCertificateAuthority and UseKey.

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use quorate_resources::profile::{self, Profile};
+use quorate_resources::task_definition::TaskDefinition;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The label of a sticky volume that has no name in the Compose file. Its value is the local path that the volume replaces,
 /// [`IMAGE_SOURCE`] or `anonymous`.
@@ -57,7 +57,7 @@ requests! {
         /// `PROJECT-NAME`: the name of the ECS service, and the family of its task definition.
         pub family: String,
         /// The input of RegisterTaskDefinition, without tags and without the seed labels of volumes.
-        pub definition: Value,
+        pub definition: TaskDefinition,
         /// `None` for one task on every instance.
         pub replicas: Option<u32>,
         /// Whether the file or `--scale` gives the number of replicas. If not, an existing service keeps its number.
@@ -192,21 +192,19 @@ impl Service {
     }
 
     pub fn has_own_address(&self) -> bool {
-        self.definition["networkMode"] == "awsvpc"
+        self.definition.is_awsvpc()
     }
 
     /// Whether each replica has its own sticky volumes.
     pub fn is_stateful(&self) -> bool {
-        self.definition["containerDefinitions"][0]["dockerLabels"]
-            [quorate_resources::stateful::LABEL]
-            == "true"
+        self.definition
+            .main_label(quorate_resources::stateful::LABEL)
+            == Some("true")
     }
 
     /// The profile in the first container's label. A version that an earlier release submitted has none.
     pub fn profile(&self) -> Option<Profile> {
-        Profile::parse(
-            self.definition["containerDefinitions"][0]["dockerLabels"][profile::LABEL].as_str(),
-        )
+        Profile::parse(self.definition.main_label(profile::LABEL))
     }
 
     /// The host paths that the service's machine must have.

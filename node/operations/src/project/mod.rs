@@ -1,10 +1,4 @@
 //! The requests and responses of the operations on projects.
-//!
-//! | Operation | Request | Response |
-//! | --- | --- | --- |
-//! | `PlanProject` | [`Submission`] | [`Plan`]. Nothing is changed. |
-//! | `ApplyProject` | [`Submission`] | [`Plan`]. The leader then applies the version [`Plan::version`]. |
-//! | `DescribeProjects` | [`Query`] | [`ProjectList`] |
 
 macro_rules! requests {
     ($($item:item)*) => { $(
@@ -28,7 +22,6 @@ mod specification;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 pub use self::names::{UPLOADS_PREFIX, repository_part, unique};
 pub use self::specification::*;
@@ -233,7 +226,7 @@ responses! {
         /// The ARN of the revision that the service runs, or that the job ran last.
         pub task_definition: Option<String>,
         /// The `networkConfiguration` with which RunTask starts a task in the service's networks.
-        pub network_configuration: Value,
+        pub network_configuration: Option<crate::ecs::NetworkConfiguration>,
         /// The image of the first container.
         pub image: String,
         pub desired_count: u64,
@@ -284,4 +277,12 @@ impl Change {
             details: Vec::new(),
         }
     }
+}
+
+operations! {
+    /// Changes nothing.
+    PlanProject(Submission) => Plan;
+    /// The leader then applies the version [`Plan::version`].
+    ApplyProject(Submission) => Plan;
+    DescribeProjects(Query) => ProjectList;
 }

@@ -103,6 +103,12 @@ responses! {
         pub with_update_hook_count: usize,
     }
 
+    /// The response of SaveBackup.
+    pub struct BackupKey {
+        /// The key of one backup file, with the form of it that the cluster's key file opens.
+        pub file_key: serde_json::Value,
+    }
+
     /// The response of DescribeSettings.
     pub struct Settings {
         pub healthy_after_ms: u64,

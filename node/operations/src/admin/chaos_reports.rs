@@ -6,6 +6,7 @@ responses! {
         pub reports: Vec<ChaosReport>,
     }
 
+    #[derive(PartialEq)]
     pub struct ChaosReport {
         pub id: String,
         pub service: String,
@@ -23,6 +24,7 @@ responses! {
     }
 
     /// One fault and its effect. `start_ms`, `end_ms` and `healthy_ms` count from the start of the test.
+    #[derive(PartialEq)]
     pub struct ChaosFault {
         pub name: String,
         pub description: String,
@@ -45,6 +47,7 @@ responses! {
     }
 
     /// The requests of a period. The latencies are those of the successful requests.
+    #[derive(PartialEq)]
     pub struct ChaosRequests {
         pub sent: u32,
         pub failed: u32,
@@ -53,6 +56,7 @@ responses! {
     }
 
     /// A setting of the service that explains a failure.
+    #[derive(PartialEq)]
     pub struct ChaosCause {
         pub code: String,
         pub message: String,
