@@ -39,5 +39,5 @@ pub mod peer {
 
 /// The metadata of the refusal that a deregistered instance's agent gets. Its value is the instance's id.
 pub const REMOVED_INSTANCE: &str = "quorate-removed-instance";
-/// The text that follows the instance's id in that refusal. The agents of 0.3.0 match on it.
+/// The text that follows the instance's id in that refusal. Release 0.3.0 has no metadata there, and relies on this text.
 pub const REMOVED_FROM_CLUSTER: &str = "was removed from the cluster";

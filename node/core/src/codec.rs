@@ -109,6 +109,15 @@ mod tests {
     use crate::ids::RequestId;
 
     #[test]
+    fn a_service_that_propagates_its_definition_s_tags_is_stored_by_that_name() {
+        use crate::documents::Propagation;
+        assert_eq!(
+            encode(&Propagation::TaskDefinition),
+            encode(&"TaskDefinition")
+        );
+    }
+
+    #[test]
     fn an_entry_of_encoded_items_is_the_entry() {
         for count in [0, 1, 15, 16, 17, 255, 256, 4096] {
             let items = (0..count).map(|number| Item {

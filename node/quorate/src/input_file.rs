@@ -65,13 +65,10 @@ pub(crate) fn definition(path: &Path) -> Result<Map<String, Value>, Failure> {
 /// Gives a definition its type. A wrong member is named as the API would name it.
 pub(crate) fn parse_definition(given: Map<String, Value>) -> Result<TaskDefinition, Failure> {
     let given = Value::Object(given);
-    serde_json::from_value(given.clone()).map_err(|error| {
-        let named = model::validate_input("RegisterTaskDefinition", &given).err();
-        Failure::new(
-            Exit::Failed,
-            named.map_or_else(|| error.to_string(), |why| why.message().to_owned()),
-        )
-    })
+    // The type would fill in a required member that is missing.
+    model::validate_input("RegisterTaskDefinition", &given)
+        .map_err(|why| Failure::new(Exit::Failed, why.message()))?;
+    serde_json::from_value(given).map_err(|error| Failure::new(Exit::Failed, error.to_string()))
 }
 
 #[cfg(test)]

@@ -82,13 +82,7 @@ pub(crate) async fn join(
     arriving.connect = security::connect_as_stranger(trust, None);
     let keep = |key: &str, settings: &str| {
         keep_key(&config.key_file(), key)?;
-        // A member of the first release sends no security settings.
-        let stored = if settings.is_empty() {
-            Ok(Stored::default())
-        } else {
-            serde_json::from_str(settings)
-        };
-        stored
+        serde_json::from_str::<Stored>(settings)
             .map_err(Into::into)
             .and_then(|stored| store::save(&config.data_dir, &stored))
             .map_err(JoinError::Security)

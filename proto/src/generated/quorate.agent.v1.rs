@@ -1488,7 +1488,7 @@ pub struct Register {
     pub dynamic_port_first: u32,
     #[prost(uint32, tag = "11")]
     pub dynamic_port_last: u32,
-    /// the agent understands FullSet.more and Assignment.repeats_previous
+    /// always true; a node of 0.3.0 sends FullSet.more and Assignment.repeats_previous only then
     #[prost(bool, tag = "12")]
     pub accepts_pieces: bool,
     /// from earlier Welcomes; a node of one of these clusters stops

@@ -76,7 +76,7 @@ async fn open(monitor: &Monitor, request: &SessionRequest) -> Result<Wire, Statu
         .borrow()
         .as_ref()
         .map(|it| it.address.clone());
-    let Some(own) = own.filter(|it| request.may_relay && *it != request.node) else {
+    let Some(own) = own.filter(|it| *it != request.node) else {
         return direct.await;
     };
     let relayed = async {

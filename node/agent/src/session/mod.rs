@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_proto::agent::agent_gateway_client::AgentGatewayClient;
 use quorate_proto::agent::from_agent::Body as Outbound;
 use quorate_proto::agent::to_agent::Body as Inbound;
-use quorate_proto::{REMOVED_INSTANCE, agent as wire};
+use quorate_proto::{REMOVED_FROM_CLUSTER, REMOVED_INSTANCE, agent as wire};
 use quorate_resources::backoff::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -273,12 +273,12 @@ impl Session {
     /// restored cluster may associate this agent's key with an old instance that was removed.
     fn denied(&self, status: &Status) -> AgentError {
         let text = status.message().to_owned();
-        if self.identity.all().first().is_some_and(|id| {
-            status
-                .metadata()
-                .get(REMOVED_INSTANCE)
-                .is_some_and(|removed| removed == id.to_string().as_str())
-        }) {
+        if self
+            .identity
+            .all()
+            .first()
+            .is_some_and(|id| is_removal(status, &id.to_string()))
+        {
             self.leave_network();
             return AgentError::Removed(text);
         }
@@ -540,4 +540,15 @@ fn back_off(failures: usize, nodes: usize) -> Duration {
     let span = BACKOFF.pause((failures / nodes.max(1)) as u64);
     let share = ROUND_MAX / u32::try_from(nodes.max(1)).unwrap_or(u32::MAX);
     clock::jittered(span.min(share))
+}
+
+/// Whether a node's refusal says that `instance` was removed from the cluster.
+fn is_removal(status: &Status, instance: &str) -> bool {
+    match status.metadata().get(REMOVED_INSTANCE) {
+        Some(removed) => removed == instance,
+        // A node of the previous release sends only the text.
+        None => status
+            .message()
+            .contains(&format!("{instance} {REMOVED_FROM_CLUSTER}")),
+    }
 }

@@ -106,27 +106,17 @@ impl NodeStorage {
     }
 }
 
-/// Treats an unsupported call as an empty result, because nodes of older releases do not track damaged files.
-fn or_default_from_older_node<T: Default>(result: io::Result<T>) -> io::Result<T> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::Unsupported => Ok(T::default()),
-        other => other,
-    }
-}
-
 impl Storage for NodeStorage {
     fn list(&self, path: &str) -> io::Result<BTreeMap<String, u64>> {
-        Ok(or_default_from_older_node(
-            self.call(async |client| client.list(self.file(path)).await),
-        )?
-        .sizes)
+        Ok(self
+            .call(async |client| client.list(self.file(path)).await)?
+            .sizes)
     }
 
     fn set_aside(&self, path: &str) -> io::Result<bool> {
-        Ok(or_default_from_older_node(
-            self.call(async |client| client.set_aside(self.file(path)).await),
-        )?
-        .is_damaged)
+        Ok(self
+            .call(async |client| client.set_aside(self.file(path)).await)?
+            .is_damaged)
     }
 
     fn read(&self, path: &str, Range { start, end }: Range<u64>) -> io::Result<Bytes> {

@@ -50,7 +50,7 @@ async fn copies(cx: &Context) -> (Vec<admin::VolumeCopy>, Vec<admin::VolumeCopy>
         ..Default::default()
     });
     let list: admin::VolumeList = cx.read_if_allowed(call).await.unwrap_or_default();
-    let all = list.copies.into_iter().flatten();
+    let all = list.copies.into_iter();
     all.partition(|it| it.status == "CURRENT")
 }
 

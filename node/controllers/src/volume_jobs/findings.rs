@@ -28,7 +28,7 @@ pub(crate) fn record(job: &mut Job, step: &Step, rows: &mut [Record<Volume>], no
     };
     let failure = result.as_ref().err();
     let row = &mut rows[0].data;
-    // An older agent reads one backup, and reports only whether that failed.
+    // A step that failed before it opened a repository has no findings.
     if step.findings.is_empty() {
         row.backups
             .iter_mut()

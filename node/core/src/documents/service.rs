@@ -61,7 +61,7 @@ pub enum Propagation {
     /// The service.
     Service,
     /// The task definition.
-    RegisteredDefinition,
+    TaskDefinition,
 }
 
 impl Propagation {
@@ -71,7 +71,7 @@ impl Propagation {
         match self {
             Self::None => "NONE",
             Self::Service => "SERVICE",
-            Self::RegisteredDefinition => "TASK_DEFINITION",
+            Self::TaskDefinition => "TASK_DEFINITION",
         }
     }
 }

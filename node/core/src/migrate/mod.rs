@@ -10,9 +10,13 @@ use quorate_resources::Empty;
 pub(crate) use self::replay::Rule;
 
 use crate::documents::Document;
+use crate::state::InstanceVersion;
 use crate::table::{RowKey, RowValue, Transaction};
 use crate::version::Raise;
 use crate::{Command, State, StateVersion};
+
+/// The oldest release whose agents a node accepts, as its major and minor number.
+const OLDEST_AGENT: (u64, u64) = (0, 3);
 
 const PENDING: &str = "quorate:pending-migration";
 
@@ -60,5 +64,39 @@ impl State {
     #[must_use]
     pub fn is_migrated(&self) -> bool {
         self.version() >= StateVersion::SAFE_DEFAULTS && !self.awaits_migration()
+    }
+}
+
+impl InstanceVersion {
+    /// Whether nodes refuse the agent for its age. Its tasks keep running, so its silence does not mean that they are lost.
+    #[must_use]
+    pub fn is_too_old(&self) -> bool {
+        let mut numbers = self.agent_version.split('.').map(str::parse::<u64>);
+        match (numbers.next(), numbers.next()) {
+            (Some(Ok(major)), Some(Ok(minor))) => (major, minor) < OLDEST_AGENT,
+            _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_agent_from_before_the_previous_release_is_too_old() {
+        let is_too_old = |text: &str| {
+            InstanceVersion {
+                agent_version: text.to_owned(),
+                ..InstanceVersion::default()
+            }
+            .is_too_old()
+        };
+        assert!(["0.1.0", "0.2.0", "0.2.11"].into_iter().all(is_too_old));
+        assert!(
+            !["0.3.0", "0.10.0", "1.105.1", "", env!("CARGO_PKG_VERSION")]
+                .into_iter()
+                .any(is_too_old)
+        );
     }
 }

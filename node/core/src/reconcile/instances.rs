@@ -1,6 +1,6 @@
 //! Handles instances that stop reporting. A silent instance is first marked as disconnected. After `lost-after`, its tasks are
 //! marked as lost. Tasks are also lost if their instance's container runtime stays down that long. Instances do not lose their tasks
-//! if most of their cluster fell silent together.
+//! if most of their cluster fell silent together, or if their agent is refused for its age.
 //!
 //! If other machines do not reach a silent instance either, its stateless tasks are suspected within seconds.
 
@@ -49,7 +49,9 @@ impl MassSilence {
         let has_lost_nothing =
             |one: &Instance| has_tasks_to_lose(state, one) || state.live_task_count(&one.id) == 0;
         let mut silent =
-            Vec::from_iter(registered(state).filter(|one| is_silent(one) && has_lost_nothing(one)));
+            Vec::from_iter(registered(state).filter(|one| {
+                is_silent(one) && has_lost_nothing(one) && !one.version.is_too_old()
+            }));
         silent.sort_by_key(|one| (&one.cluster, silent_since(one)));
         let groups = silent.chunk_by(|earlier, later| {
             earlier.cluster == later.cluster
@@ -90,7 +92,7 @@ impl MassSilence {
     }
 }
 
-/// The instances that a mass silence protects.
+/// The silent instances whose tasks are presumed to run: those in a mass silence, and those whose agent is too old to connect.
 fn protected(
     state: &State,
     policy: &Policy,
@@ -98,7 +100,9 @@ fn protected(
     is_silent: impl Fn(&Instance) -> bool,
 ) -> BTreeSet<InstanceId> {
     let all = MassSilence::among(state, policy, now, is_silent);
-    all.into_iter().flat_map(|it| it.silent).collect()
+    let refused = registered(state).filter(|one| one.version.is_too_old());
+    let silent_together = all.into_iter().flat_map(|silence| silence.silent);
+    silent_together.chain(refused.map(|one| one.id)).collect()
 }
 
 fn registered(state: &State) -> impl Iterator<Item = &Instance> {

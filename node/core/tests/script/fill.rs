@@ -300,7 +300,7 @@ fn instance(body: &mut Value) {
             "returning": false, "cluster": "default", "token": token, "session": "s1", "node": 1,
             "resources": {"cpu_units": 1024, "memory_mib": 1024, "ports": []},
             "dynamic_ports": {"first": 61000, "last": 65535}, "attributes": {}, "tags": [],
-            "version": {"agent_version": "0.1.0", "agent_hash": "", "docker_version": ""}, "hostname": "host"
+            "version": {"agent_version": "0.3.0", "agent_hash": "", "docker_version": ""}, "hostname": "host"
         }),
     );
 }

@@ -32,8 +32,6 @@ struct Entry {
 /// One of the proxy's cookies, parsed from a request.
 struct Cookie {
     entries: Vec<Entry>,
-    /// A value in the format of release 16aaf3d: only the hash of a group or a target.
-    token: Option<u64>,
     now: Timestamp,
 }
 
@@ -76,7 +74,7 @@ impl Cookie {
         });
         Self {
             entries: entries.collect(),
-            token: number(value),
+
             now,
         }
     }
@@ -140,11 +138,7 @@ impl GroupCookie {
         };
         let cookie = Cookie::read(request, OF_GROUP, now);
         let find = |token| action.groups.iter().find(|(group, _)| group.token == token);
-        let kept = cookie
-            .current(seconds)
-            .map(|one| one.group)
-            .chain(cookie.token)
-            .find_map(find);
+        let kept = cookie.current(seconds).map(|one| one.group).find_map(find);
         Some(match kept {
             Some((group, 0)) if group.has_healthy() => (group, None),
             Some((group, 1..)) => (group, Some(Self(cookie))),
@@ -187,9 +181,7 @@ impl<'a> TargetCookie<'a> {
             .map(|one| one.target);
         let has_session = of_application
             .is_none_or(|wanted| pairs(request).any(|(name, _)| is_named(name, wanted)));
-        let target = target
-            .or_else(|| Cookie::read(request, OF_TARGET, now).token)
-            .filter(|_| has_session);
+        let target = target.filter(|_| has_session);
         Some(Self {
             cookie,
             group,

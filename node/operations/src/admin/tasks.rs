@@ -86,10 +86,10 @@ responses! {
         pub volumes: Vec<String>,
     }
 
-    /// The response of ListVolumes. Nodes of older releases have no `copies`.
+    /// The response of ListVolumes.
     pub struct VolumeList {
         pub volumes: Vec<Volume>,
-        pub copies: Option<Vec<VolumeCopy>>,
+        pub copies: Vec<VolumeCopy>,
         /// The ARNs of the instances that have not reported their copies since the control plane was restored.
         pub unreported_instances: Vec<String>,
         /// The ARNs of the instances on which a service has data in a host path, or in a shared Docker volume that is not sticky.
@@ -109,7 +109,7 @@ responses! {
         #[serde(flatten)]
         pub location: VolumeLocation,
         pub tied_at: f64,
-        /// Whether a task has run with the volume. Older nodes omit this field.
+        /// Whether a task has run with the volume.
         pub has_data: Option<bool>,
         pub task_arns: Vec<String>,
     }

@@ -177,7 +177,7 @@ pub struct CreateExpressGatewayService {
     #[serde(skip_serializing_if = "quorate_resources::is_default")]
     pub tags: Vec<quorate_resources::task_definition::Tag>,
     #[serde(rename = "infrastructureRoleArn")]
-    pub infrastructure_role_arn: String,
+    pub infrastructure_role_arn: Option<String>,
     #[serde(
         rename = "taskDefinitionArn",
         skip_serializing_if = "quorate_resources::is_default"

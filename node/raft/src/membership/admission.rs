@@ -255,8 +255,7 @@ fn disagreement(
 ) -> Option<String> {
     let begun = answers.values().find(|reply| reply.initialized);
     let first = answers.values().next().filter(|reply| reply.node < me);
-    // A node that sends no value predates this check.
-    let reference = begun.or(first).filter(|reply| !reply.region.is_empty())?;
+    let reference = begun.or(first)?;
     difference(
         (&mine.region, &mine.account),
         (&reference.region, &reference.account),

@@ -13,7 +13,7 @@ use quorate_proto::peer::snapshot_chunk::Part;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use super::{Address, Wire};
 use crate::convert::{from_log_id, from_stored_membership, from_vote};
@@ -64,17 +64,15 @@ pub(super) async fn send(
         .map(tonic::Response::into_inner)
 }
 
-/// How much of this snapshot the receiver has from an earlier attempt. An older version, which lacks this call, has nothing.
+/// How much of this snapshot the receiver has from an earlier attempt.
 async fn ask_for_held(
     client: &mut RaftClient<Wire>,
     header: &peer::SnapshotHeader,
 ) -> Result<peer::SnapshotHeldReply, Status> {
     let mut request = Request::new(header.clone());
     request.set_timeout(PIECE_TIMEOUT);
-    match client.snapshot_held(request).await {
-        Err(status) if status.code() == Code::Unimplemented => Ok(Default::default()),
-        held => held.map(tonic::Response::into_inner),
-    }
+    let held = client.snapshot_held(request).await?;
+    Ok(held.into_inner())
 }
 
 async fn feed(

@@ -27,16 +27,14 @@ pub(super) const PIECE_BYTES: usize = 32 << 10;
 const ALIAS_HOSTS_MAX: usize = 500;
 
 /// The messages that list every task that the agent must run or stop. `delta` must have been computed as if nothing had been sent yet.
-/// An agent that accepts pieces may get several messages. Other agents get a single message.
 pub(super) fn full_set(
     state: &State,
     arn_scope: &ArnScope,
     delta: &AssignmentDelta,
-    accepts_pieces: bool,
 ) -> Vec<wire::FullSet> {
-    let mut pieces = pieces(state, arn_scope, &delta.assigned, accepts_pieces);
-    if !accepts_pieces || pieces.is_empty() {
-        pieces = vec![pieces.concat()];
+    let mut pieces = pieces(state, arn_scope, &delta.assigned);
+    if pieces.is_empty() {
+        pieces.push(Vec::new());
     }
     let count = pieces.len();
     let messages = pieces
@@ -56,11 +54,10 @@ pub(super) fn deltas(
     state: &State,
     arn_scope: &ArnScope,
     delta: &AssignmentDelta,
-    accepts_pieces: bool,
 ) -> Vec<wire::Delta> {
     let applied_index = state.applied_index();
     let mut forgotten: Vec<_> = delta.forgotten.iter().map(TaskId::to_string).collect();
-    let mut pieces = pieces(state, arn_scope, &delta.assigned, accepts_pieces);
+    let mut pieces = pieces(state, arn_scope, &delta.assigned);
     if pieces.is_empty() && !forgotten.is_empty() {
         pieces.push(Vec::new());
     }
@@ -72,35 +69,31 @@ pub(super) fn deltas(
     messages.collect()
 }
 
-/// The assignments in groups of about [`PIECE_BYTES`]. With `deduplicates`, tasks of one definition follow each other and only the first carries it.
+/// The assignments in groups of about [`PIECE_BYTES`]. Tasks of one definition follow each other and only the first carries it.
 fn pieces(
     state: &State,
     arn_scope: &ArnScope,
     assigned: &[(TaskId, bool)],
-    deduplicates: bool,
 ) -> Vec<Vec<wire::Assignment>> {
     let mut tasks: Vec<&Task> = assigned
         .iter()
         .filter_map(|(id, _)| state.task(id))
         .collect();
-    if deduplicates {
-        tasks.sort_by_key(|task| {
-            (
-                &task.definition,
-                task.overrides.text(),
-                task.service.as_ref().map(|member| member.deployment),
-            )
-        });
-    }
+    tasks.sort_by_key(|task| {
+        (
+            &task.definition,
+            task.overrides.text(),
+            task.service.as_ref().map(|member| member.deployment),
+        )
+    });
     let (mut pieces, mut bytes) = (Vec::new(), PIECE_BYTES);
     let mut previous: Option<wire::Assignment> = None;
     let mut hosts = BTreeMap::new();
     for task in tasks {
         let mut next = assignment(state, arn_scope, task, &mut hosts);
-        if deduplicates
-            && !previous
-                .as_ref()
-                .is_some_and(|previous| next.abbreviate(previous))
+        if !previous
+            .as_ref()
+            .is_some_and(|previous| next.abbreviate(previous))
         {
             previous = Some(next.clone());
         }

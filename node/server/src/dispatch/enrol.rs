@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate_core::state::InstanceVersion;
 use quorate_services::security::has_key;
 
 use quorate_core::documents::{Capacity, Document};
@@ -30,7 +31,7 @@ pub(super) struct Enrolled {
     pub(super) session: SessionId,
     pub(super) cluster: ClusterName,
     pub(super) incarnation: u64,
-    pub(super) accepts_pieces: bool,
+
     /// Only an agent with a certificate gets secrets and credentials.
     pub(super) is_certified: bool,
     pub(super) has_claim: bool,
@@ -50,13 +51,14 @@ pub(super) async fn enrol(
     await_base_version(&dispatcher.consensus, deadline).await?;
     identity::check_not_superseded(dispatcher, &register.superseded)?;
     identity::check_not_founded_again(dispatcher, &register.raft_cluster_id)?;
-    let (accepts_pieces, offer) = (register.accepts_pieces, register.network.take());
+    let offer = register.network.take();
     let claim = register.claim.take();
     let shown = register.removals.take().unwrap_or_default();
     let round_trip_ms = register.round_trip_ms;
     let fresh = entropy::mint().instance();
     let mut new = registration::parse(register, fresh, dispatcher.node, &dispatcher.arn_scope)
         .map_err(|invalid| refused(Code::Invalid, invalid.to_string()))?;
+    check_age(&new.version)?;
     identity::check_not_drill(&new, key, &dispatcher.consensus.state())?;
     let repeated = removals::repeat(&shown, &dispatcher.consensus.state(), &dispatcher.keychain);
     commit_any(dispatcher, repeated, deadline).await?;
@@ -94,8 +96,19 @@ pub(super) async fn enrol(
         session: new.session,
         cluster: new.cluster,
         incarnation,
-        accepts_pieces,
     })
+}
+
+/// Refuses an agent that is too old. It gets the code to retry, with which it logs the message and leaves its containers running.
+fn check_age(version: &InstanceVersion) -> Result<(), Refused> {
+    if !version.is_too_old() {
+        return Ok(());
+    }
+    let text = format!(
+        "this agent's release, {}, is too old for this cluster. Its tasks keep running. Install the nodes' release on this machine",
+        version.agent_version
+    );
+    Err(refused(Code::Retry, text))
 }
 
 /// Refuses agents until the state has the base version. A node whose state is older may be far behind, so it catches up first.

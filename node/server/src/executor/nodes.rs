@@ -203,9 +203,9 @@ async fn ask(
     (is_ours && reply.node == member.node.0).then_some(reply)
 }
 
-/// A node's health, from its status. Returns `None` for older releases, which do not report their clock.
+/// A node's health, from its status. Returns `None` if the node has not answered.
 fn health(reported: &Option<StatusReply>) -> Option<NodeHealth> {
-    let reported = reported.as_ref().filter(|reported| reported.wall_ms > 0)?;
+    let reported = reported.as_ref()?;
     Some(NodeHealth {
         node: NodeId(reported.node),
         has_slow_disk: reported.has_slow_disk,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
 
-use super::{Answer, CallContext, Gateway, forward, join, route};
+use super::{Answer, Gateway, forward, join, route};
 use crate::executor::{Request, RetryReason};
 
 /// The longest timeout of a call. A longer one is a mistake, and the cap keeps the deadline from overflowing.
@@ -147,8 +147,7 @@ fn not_leader(leader_hint: String) -> SubmitReply {
     }
 }
 
-/// The reply for a call that was rejected unread because of overload. An older node ignores `no_room`, and passes the throttling
-/// exception to its caller.
+/// The reply for a call that was rejected unread because of overload.
 fn no_room() -> SubmitReply {
     let refusal = Answer::from(Exception::throttled());
     SubmitReply {
@@ -159,7 +158,7 @@ fn no_room() -> SubmitReply {
     }
 }
 
-/// Converts a forwarded call to the executor's request. A node that sends no context predates IAM, so every key is an administrator there.
+/// Converts a forwarded call to the executor's request.
 fn request(submitted: SubmitRequest) -> Request {
     let account = submitted.principal.split(':').nth(4).unwrap_or_default();
     let time_limit = Duration::from_millis(submitted.deadline_ms).min(TIMEOUT_MAX);
@@ -170,11 +169,7 @@ fn request(submitted: SubmitRequest) -> Request {
             account: account.to_owned(),
             arn: submitted.principal,
             user_id: submitted.user_id,
-            context: if submitted.context.is_empty() {
-                CallContext::internal()
-            } else {
-                serde_json::from_str(&submitted.context).unwrap_or_default()
-            },
+            context: serde_json::from_str(&submitted.context).unwrap_or_default(),
             access_key_id: submitted.access_key_id,
         },
         at: None,

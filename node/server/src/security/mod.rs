@@ -236,19 +236,12 @@ impl Security {
     }
 }
 
-/// How a joining machine connects to nodes. With `Trust::Anyone` it also reaches nodes of the first release, which have no TLS.
+/// How a joining machine connects to nodes.
 pub(crate) fn connect_as_stranger(trust: Trust, credential: Option<Credential>) -> Connect {
-    Connect::over(move |address| {
-        dial(
-            address,
-            trust.clone(),
-            credential.clone(),
-            matches!(trust, Trust::Anyone),
-        )
-    })
+    Connect::over(move |address| dial(address, trust.clone(), credential.clone(), false))
 }
 
-/// With `allows_plain`, a node that fails the handshake is connected to without TLS: it may be an older release.
+/// With `allows_plain`, a node that fails the handshake is connected to without TLS. That is how founders reach a member with another key file.
 async fn dial(
     address: String,
     trust: Trust,

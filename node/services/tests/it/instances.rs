@@ -26,7 +26,7 @@ fn an_instance_shows_what_it_has_and_what_is_left() {
         (&shown["pendingTasksCount"], &shown["runningTasksCount"]),
         (&json!(1), &json!(0))
     );
-    assert_eq!(shown["versionInfo"], json!({"agentVersion": "0.1.0"}));
+    assert_eq!(shown["versionInfo"], json!({"agentVersion": "0.3.0"}));
     assert!(
         shown["attributes"]
             .as_array()

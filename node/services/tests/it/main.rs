@@ -456,7 +456,7 @@ impl TestApi {
             resources,
             attributes: BTreeMap::from(attributes.map(|(name, value)| (name.into(), value.into()))),
             version: InstanceVersion {
-                agent_version: "0.1.0".into(),
+                agent_version: "0.3.0".into(),
                 ..InstanceVersion::default()
             },
             ..quorate_core::samples::instance(number)

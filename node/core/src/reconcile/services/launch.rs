@@ -282,7 +282,7 @@ fn task_tags(service: &Service, definition: &RegisteredDefinition) -> Tags {
     let mut tags = match service.spec.propagates {
         Propagation::None => Tags::new(),
         Propagation::Service => service.tags.clone(),
-        Propagation::RegisteredDefinition => definition.tags.clone(),
+        Propagation::TaskDefinition => definition.tags.clone(),
     };
     if service.spec.managed_tags {
         let managed = |key: &str, value: &str| Tag {

@@ -158,6 +158,15 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_member_is_not_filled_in() {
+        let mut definition = registrable(described());
+        definition["containerDefinitions"][0]["ulimits"] =
+            json!([{"name": "nofile", "hardLimit": 4096}]);
+        let failure = crate::input_file::parse_definition(definition).unwrap_err();
+        assert!(failure.to_string().contains("softLimit"), "{failure}");
+    }
+
+    #[test]
     fn a_file_may_hold_a_request_as_well() {
         let request = registrable(described());
         assert_eq!(registrable(request.clone()), request);

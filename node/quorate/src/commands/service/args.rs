@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
 use quorate_operations::ecs;
 use quorate_resources::object;
 use serde_json::{Map, Value};
@@ -15,7 +16,7 @@ use crate::response::Typed;
 #[derive(Args, Debug, Default)]
 pub(super) struct ServiceArgs {
     /// Task definition to run: family, family:revision or ARN
-    #[arg(long, value_name = "DEFINITION")]
+    #[arg(long, value_name = "DEFINITION", value_parser = NonEmptyStringValueParser::new())]
     pub(super) task_definition: Option<String>,
     /// Number of tasks to keep running
     #[arg(long, value_name = "N")]
@@ -46,7 +47,7 @@ pub(super) struct ServiceArgs {
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// Name or ARN of the cluster [default: default]
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     cluster: Option<String>,
 }
 
@@ -67,18 +68,17 @@ impl ServiceArgs {
         let of_file: ecs::DeploymentConfiguration = Value::Object(deployment.clone())
             .typed()
             .unwrap_or_default();
-        let mut breaker = taken(&mut deployment, BREAKER);
-        breaker.extend(
-            self.breaker(of_file.deployment_circuit_breaker.unwrap_or_default())
-                .iter()
-                .flat_map(object),
-        );
+        if let Some(of_flags) = self.breaker(of_file.deployment_circuit_breaker.unwrap_or_default())
+        {
+            let mut breaker = taken(&mut deployment, BREAKER);
+            breaker.extend(object(&of_flags));
+            put_unless_empty(&mut deployment, BREAKER, breaker);
+        }
         deployment.extend(object(&ecs::DeploymentConfiguration {
             minimum_healthy_percent: self.min.map(i64::from),
             maximum_percent: self.max.map(i64::from),
             ..Default::default()
         }));
-        put_unless_empty(&mut deployment, BREAKER, breaker);
         put_unless_empty(&mut members, DEPLOYMENT, deployment);
         members.entry("cluster").or_insert_with(|| "default".into());
         let flags = ecs::UpdateService {

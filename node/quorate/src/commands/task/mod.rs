@@ -6,6 +6,7 @@ mod view;
 
 use std::time::Duration;
 
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, DESCRIBED_AT_ONCE, TaskStatus, client_token};
 use quorate_operations::{WithJson, admin, ecs};
@@ -54,7 +55,7 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     group: Option<String>,
     /// Label that records who started the tasks (`startedBy` in ECS)
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     started_by: Option<String>,
     /// Allow `quorate exec` and `quorate port-forward` for the tasks
     #[arg(long)]
@@ -88,13 +89,13 @@ pub(crate) struct LsArgs {
     #[arg(long, default_value = "default")]
     cluster: String,
     /// List only tasks of this task definition family
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     family: Option<String>,
     /// List only tasks on this container instance
-    #[arg(long)]
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     instance: Option<String>,
     /// List only tasks with this `startedBy` label
-    #[arg(long, conflicts_with_all = ["family", "instance"])]
+    #[arg(long, conflicts_with_all = ["family", "instance"], value_parser = NonEmptyStringValueParser::new())]
     started_by: Option<String>,
     /// List the tasks with this desired status
     #[arg(long, value_enum, default_value_t)]

@@ -210,7 +210,7 @@ fn consequence(force: bool) -> &'static str {
     }
 }
 
-/// Renders a row for each copy. Older nodes do not list copies, so their volumes are shown instead.
+/// Renders a row for each copy.
 fn copies_table(answer: &admin::VolumeList) -> String {
     let row = |copy: &admin::VolumeCopy| {
         let at = &copy.location;
@@ -257,13 +257,5 @@ fn copies_table(answer: &admin::VolumeList) -> String {
         "LAST USED",
         "TASKS",
     ];
-    let of_volume = |one: &admin::Volume| admin::VolumeCopy {
-        location: one.location.clone(),
-        ..Default::default()
-    };
-    let rows = answer
-        .copies
-        .clone()
-        .unwrap_or_else(|| answer.volumes.iter().map(of_volume).collect());
-    table(&heads, rows.iter().map(row))
+    table(&heads, answer.copies.iter().map(row))
 }

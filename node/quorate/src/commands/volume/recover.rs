@@ -114,7 +114,6 @@ async fn note_other_copies(client: &Client, named: &Named) {
     for copy in list
         .copies
         .iter()
-        .flatten()
         .filter(|it| it.status == "OLD" && !it.superseded)
     {
         let at = &copy.location;
@@ -173,7 +172,7 @@ fn announce<'a>(
     let is_foreign = |it: &&VolumeBackup| it.owner == "OTHER_CLUSTER";
     let backup = match wanted {
         Some(id) => volume.backups.iter().find(|it| it.id.starts_with(id)),
-        // An older node names no default.
+        // The newest backup of this cluster stands in if the volume has no default.
         None => volume
             .default_backup
             .as_ref()

@@ -226,12 +226,7 @@ impl Session {
         let all = delta(&state, self.me.instance, &sent);
         sent.note(&all);
         self.sent = sent;
-        for piece in assignment::full_set(
-            &state,
-            &self.dispatcher.arn_scope,
-            &all,
-            self.me.accepts_pieces,
-        ) {
+        for piece in assignment::full_set(&state, &self.dispatcher.arn_scope, &all) {
             self.send(piece).await?;
         }
         Ok(())
@@ -289,12 +284,7 @@ impl Session {
     ) -> Result<(), EndReason> {
         let changed = delta_of(state, self.me.instance, &self.sent, tasks);
         self.sent.note(&changed);
-        for delta in assignment::deltas(
-            state,
-            &self.dispatcher.arn_scope,
-            &changed,
-            self.me.accepts_pieces,
-        ) {
+        for delta in assignment::deltas(state, &self.dispatcher.arn_scope, &changed) {
             self.send(delta).await?;
         }
         Ok(())

@@ -25,7 +25,7 @@ fn a_new_stream_gets_only_live_tasks() {
         .unwrap();
     let all = delta(&world.state, instance(1), &Sent::default());
     assert_eq!(all.assigned, [(task(1), false)]);
-    let full = full_set(&world.state, &arn_scope(), &all, false).remove(0);
+    let full = full_set(&world.state, &arn_scope(), &all).remove(0);
     assert_eq!(full.applied_index, world.state.applied_index());
     assert_eq!(full.assignments.len(), 1);
 }
@@ -36,7 +36,7 @@ fn an_assignment_has_the_overrides_the_ports_and_the_fencing_token() {
     world.apply(start(1, instance(1))).unwrap();
     let assigned = world.state.task(&task(1)).unwrap().assigned_index;
     let all = delta(&world.state, instance(1), &Sent::default());
-    let assignment = full_set(&world.state, &arn_scope(), &all, false)
+    let assignment = full_set(&world.state, &arn_scope(), &all)
         .remove(0)
         .assignments
         .remove(0);
@@ -113,7 +113,7 @@ fn no_assignment_is_sent_before_the_forgotten_tasks() {
             assigned: vec![(task(2), false); count],
             forgotten: vec![task(1)],
         };
-        let messages = deltas(&world.state, &arn_scope(), &changed, false);
+        let messages = deltas(&world.state, &arn_scope(), &changed);
         assert_eq!(messages[0].forgotten_task_ids, [task(1).to_string()]);
         assert!(
             messages[1..]
@@ -146,7 +146,7 @@ fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
     }
     let mut all = delta(&world.state, instance(1), &Sent::default());
     all.assigned = all.assigned.repeat(20);
-    let deltas = deltas(&world.state, &arn_scope(), &all, false);
+    let deltas = deltas(&world.state, &arn_scope(), &all);
     assert!(deltas.len() > 1 && deltas.iter().all(|delta| delta.encoded_len() < 40 << 10));
     assert_eq!(
         deltas
@@ -156,14 +156,13 @@ fn many_assignments_go_out_in_small_pieces_that_do_not_repeat_the_definition() {
         400
     );
 
-    // An agent of the first release gets one message.
-    let whole = full_set(&world.state, &arn_scope(), &all, false);
-    let pieces = full_set(&world.state, &arn_scope(), &all, true);
-    assert_eq!((whole.len(), whole[0].assignments.len()), (1, 400));
+    let pieces = full_set(&world.state, &arn_scope(), &all);
+
     let (last, others) = pieces.split_last().unwrap();
     assert!(!last.more && !others.is_empty() && others.iter().all(|piece| piece.more));
-    assert!(pieces.iter().map(Message::encoded_len).sum::<usize>() < whole[0].encoded_len());
+
     let assignments = pieces.iter().flat_map(|piece| &piece.assignments);
+    assert_eq!(assignments.clone().count(), 400);
     assert_eq!(assignments.filter(|one| !one.repeats_previous).count(), 1);
 }
 
@@ -208,7 +207,7 @@ impl Listener {
 
     fn of_full_set(state: &State) -> Self {
         let all = delta(state, instance(1), &Sent::default());
-        let full = full_set(state, &arn_scope(), &all, false).remove(0);
+        let full = full_set(state, &arn_scope(), &all).remove(0);
         let pairs = full
             .assignments
             .into_iter()
@@ -238,7 +237,7 @@ proptest! {
             if look {
                 let delta = delta_of(&world.state, instance(1), &sent, &std::mem::take(&mut world.pending_changes));
                 sent.note(&delta);
-                deltas(&world.state, &arn_scope(), &delta, false).into_iter().for_each(|delta| listener.hear(delta));
+                deltas(&world.state, &arn_scope(), &delta).into_iter().for_each(|delta| listener.hear(delta));
                 prop_assert_eq!(&listener, &Listener::of_full_set(&world.state));
                 prop_assert_eq!(crate::dispatch::delta::delta(&world.state, instance(1), &sent), AssignmentDelta::default());
             }

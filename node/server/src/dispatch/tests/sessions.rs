@@ -227,6 +227,18 @@ async fn refusals_say_what_to_do() {
     let (code, _) = refusal(registration(1, "mi-00000000000000007")).await;
     assert_eq!(code, Code::Inactive);
 
+    let version = wire::VersionInfo {
+        agent_version: "0.2.0".into(),
+        ..wire::VersionInfo::default()
+    };
+    let (code, text) = refusal(wire::Register {
+        version: Some(version),
+        ..registration(1, "")
+    })
+    .await;
+    assert_eq!(code, Code::Retry);
+    assert!(text.contains("0.2.0, is too old"), "{text}");
+
     let (mut agent, _) = registered(&node, 2, "").await;
     agent.send(report(1, 1, "DREAMING")).await;
     // A bad report ends no session.

@@ -185,6 +185,7 @@ async fn a_call_that_was_sent_in_an_earlier_term_is_not_carried_out() {
             body: "{}".into(),
             request_id: term.to_string(),
             principal: "arn:aws:iam::000000000000:user/dev".to_owned(),
+            context: serde_json::to_string(&quorate_aws::sigv4::CallContext::internal()).unwrap(),
             deadline_ms: 60_000,
             leader_term: term,
             ..SubmitRequest::default()

@@ -44,7 +44,7 @@ pub(crate) fn list(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     });
     Ok(render::body(&admin::VolumeList {
         volumes,
-        copies: Some(copies),
+        copies,
         instances_with_local_data: cx
             .state
             .instances_in(cluster)

@@ -177,6 +177,8 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
     let warning = instance.health.as_ref().and_then(|it| it.warning.as_ref());
     if instance.status == InstanceStatus::Inactive {
         Condition::fine("Deregistered")
+    } else if instance.version.is_too_old() {
+        too_old(instance)
     } else if !instance.connected {
         let since = span(cx.now.since_ms(instance.connection_changed_at));
         let detail = format!(
@@ -238,6 +240,15 @@ pub(crate) fn condition(cx: &Context<'_>, instance: &Instance) -> Condition {
     } else {
         Condition::fine("Active")
     }
+}
+
+fn too_old(instance: &Instance) -> Condition {
+    let detail = format!(
+        "Its agent has release {}, which the nodes refuse. Its tasks are not replaced, and it gets no new ones. Install the nodes' release on the machine. If the machine is gone: quorate instance give-up {}",
+        instance.version.agent_version,
+        arguments(instance)
+    );
+    Condition::problem("Agent too old", detail)
 }
 
 /// The CLI arguments that identify the instance.

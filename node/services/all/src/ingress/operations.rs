@@ -118,6 +118,13 @@ fn security_groups(state: &State, network: ecs::AwsVpcConfiguration) -> Vec<Stri
     }
 }
 
+fn health_path(request: &admin::ExposeRequest) -> Result<Option<&str>, Exception> {
+    match request.health_path.as_deref() {
+        Some("") => Err(usage("healthPath must be a path such as /health.")),
+        path => Ok(path),
+    }
+}
+
 fn is_rolling(service: &ecs::Service) -> bool {
     let strategy = &*service.deployment_configuration.strategy;
     matches!(strategy, "" | "ROLLING") && service.deployment_controller.r#type == "ECS"
@@ -126,6 +133,7 @@ fn is_rolling(service: &ecs::Service) -> bool {
 /// Handles ExposeService.
 pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let request: admin::ExposeRequest = input.read()?;
+
     let address = address(
         request.tls,
         request.host.as_deref().unwrap_or_default(),
@@ -150,7 +158,7 @@ pub(crate) fn expose(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
         service: key,
         is_awsvpc: definition.spec.network_mode == NetworkMode::Awsvpc,
         container_port,
-        health_path: request.health_path.as_deref(),
+        health_path: health_path(&request)?,
         security_groups: &security_groups(
             cx.state,
             described

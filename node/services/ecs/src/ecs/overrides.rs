@@ -52,7 +52,7 @@ fn check_names(overrides: &Overrides, definition: &DefinitionSpec) -> Result<(),
         .collect();
     if let Some(stranger) = overrides.stranger(&known) {
         return Err(Exception::invalid_parameter(format!(
-            "Override for container named {stranger} is not a container in the RegisteredDefinition."
+            "Override for container named {stranger} is not a container in the TaskDefinition."
         )));
     }
     let mut seen = BTreeSet::new();

@@ -198,6 +198,6 @@ pub(super) fn new_subnet(
 pub(super) fn new_group(id: &str, vpc: &Record<Vpc>) -> Record<SecurityGroup> {
     let name = format!("copied {id:.200}");
     Ec2Type::record_with_id(id.to_owned(), &[&vpc.key], |id| {
-        groups::new_group(id, &vpc.data, &name, "NetworkResource under a given id")
+        groups::new_group(id, &vpc.data, &name, "Created under a given id")
     })
 }

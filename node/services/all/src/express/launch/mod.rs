@@ -320,7 +320,7 @@ impl Wanted<'_> {
                 cluster: self.key.cluster.to_string(),
                 service_name: self.key.name.to_string(),
                 tags,
-                infrastructure_role_arn: role.clone().unwrap_or_default(),
+                infrastructure_role_arn: role.clone(),
                 task_definition_arn: definition,
                 health_check_path: self.health_path.to_owned(),
                 scaling_target: scaling,

@@ -186,7 +186,7 @@ impl ServiceSettings {
             rebalances: false,
             propagates: match self.propagate_tags.as_deref() {
                 Some("SERVICE") => Propagation::Service,
-                Some("TASK_DEFINITION") => Propagation::RegisteredDefinition,
+                Some("TASK_DEFINITION") => Propagation::TaskDefinition,
                 _ => Propagation::None,
             },
             managed_tags: self.enable_managed_tags,
