@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_agent::runtime::{
-    ContainerSpec, ListedContainer, ListedState, Runtime, RuntimeError, StartError, Started,
-    StopSignal, Tag,
+    ContainerSpec, ContainerTag, ListedContainer, ListedState, Runtime, RuntimeError, StartError,
+    Started, StopSignal,
 };
 use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore,
@@ -213,7 +213,7 @@ impl NetworkMember for Member {
 /// The fake runtime: a table of containers, keyed by runtime id.
 #[derive(Debug, Default)]
 struct Table {
-    running: Mutex<BTreeMap<String, Tag>>,
+    running: Mutex<BTreeMap<String, ContainerTag>>,
     changed: Mutex<Option<Arc<Notify>>>,
     network: Option<Arc<Member>>,
 }

@@ -12,28 +12,28 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
-use crate::addresses::Addresses;
 use crate::agent::{Environment, Services, run_with};
 use crate::clock::Clock;
 use crate::config::{AgentError, Config, RuntimeChoice, TaskNetworkChoice};
-use crate::connect::{Connect, Purpose};
-use crate::enrollment::Enrollment;
+use crate::connection::addresses::Addresses;
+use crate::connection::channel::{Connect, Purpose};
+use crate::connection::enrollment::Enrollment;
+use crate::connection::identity::{DataDir, Identity};
+use crate::connection::transfers::Nodes;
 use crate::faults::{self, Faults};
-use crate::hooks::{HOOKS_MAX, Hooks};
-use crate::host::{self, Host};
-use crate::identity::{DataDir, Identity};
-use crate::image_proxy::ImageProxy;
-use crate::metadata::Endpoint;
+use crate::images::registry_proxy::ImageProxy;
+use crate::machine::hooks::{HOOKS_MAX, Hooks};
+use crate::machine::host::{self, Host};
+use crate::machine::own_address::OwnAddress;
 use crate::monitor::Monitor;
 use crate::network::{self, ProxyOnly, TaskNetwork};
-use crate::node_wire::Nodes;
-use crate::own_address::OwnAddress;
 use crate::runtime::choice::{self, Selected};
 use crate::runtime::{
     Docker, ListedState, Process, Release, Runtime, RuntimeError, StopSignal, with_causes,
 };
 use crate::s3::S3;
-use crate::stored::AssignmentFile;
+use crate::tasks::metadata::Endpoint;
+use crate::tasks::stored::AssignmentFile;
 
 /// How often `clean` polls for killed containers to exit. They normally need far fewer polls.
 const CLEAN_TRIES: u32 = 100;
@@ -70,7 +70,7 @@ async fn run_once(
     let token = token.map_err(|error| AgentError::Config(format!("join: {error}")))?;
     let s3 = S3::of(&config)?;
     check(&config)?;
-    crate::dial::use_proxy(&config);
+    crate::connection::tcp::use_proxy(&config);
     let directory = DataDir::open(&config.data_dir)?;
     let mut identity = Identity::load(directory.identity())?;
     let enrollment = Enrollment::open(directory.path(), token, &identity)?.map(Arc::new);
@@ -101,7 +101,7 @@ async fn run_once(
     resolve_nodes(&config).await;
     let _delivery = s3
         .clone()
-        .map(|s3| crate::access_logs::start(s3, &config, &identity));
+        .map(|s3| network::access_logs::start(s3, &config, &identity));
     let (mut services, port) = services(&config, has_key, s3)?;
     let ended = match selected? {
         Selected::Docker(docker) => {
@@ -135,8 +135,14 @@ async fn run_once(
 
 /// Resolves the names of the nodes, and waits at most [`RESOLVE_WAIT`].
 async fn resolve_nodes(config: &Config) {
-    let hops = Vec::from_iter(config.nodes.iter().map(|node| crate::dial::first_hop(node)));
-    let resolving = futures::future::join_all(hops.iter().map(|hop| crate::dial::resolve(hop)));
+    let hops = Vec::from_iter(
+        config
+            .nodes
+            .iter()
+            .map(|node| crate::connection::tcp::first_hop(node)),
+    );
+    let resolving =
+        futures::future::join_all(hops.iter().map(|hop| crate::connection::tcp::resolve(hop)));
     let _ = tokio::time::timeout(RESOLVE_WAIT, resolving).await;
 }
 

@@ -77,7 +77,7 @@ impl Default for Timing {
 }
 
 /// The settings of one node's store.
-pub struct Settings {
+pub struct StoreSettings {
     /// The local blob directory. With a bucket, it holds only uploads.
     pub directory: Directory,
     /// If set, blobs are stored in this bucket instead of on the nodes.
@@ -91,7 +91,7 @@ pub struct Settings {
 /// One node's part of the store.
 pub struct BlobStore {
     consensus: Consensus,
-    settings: Settings,
+    settings: StoreSettings,
     uploads: uploads::Uploads,
     receiving: Semaphore,
     /// The earliest time at which each file may be removed. [`Timing::unknown_kept`] applies to files without an entry.
@@ -110,7 +110,11 @@ pub struct BlobStore {
 impl BlobStore {
     /// Starts the store. Its background work runs on the caller's runtime until `stop` is cancelled.
     #[must_use]
-    pub fn start(consensus: Consensus, settings: Settings, stop: CancellationToken) -> Arc<Self> {
+    pub fn start(
+        consensus: Consensus,
+        settings: StoreSettings,
+        stop: CancellationToken,
+    ) -> Arc<Self> {
         settings.directory.remove_unfinished();
         let store = Arc::new(Self {
             consensus,

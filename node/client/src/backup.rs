@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::client::Client;
 use crate::error::ClientError;
-use crate::message::{Message, Target};
+use crate::message::{Message, RequestTarget};
 
 /// A backup that is being received.
 pub struct Download {
@@ -34,7 +34,7 @@ impl Client {
     }
 
     async fn download(&self, blob: Option<&str>) -> Result<Download, ClientError> {
-        let message = Message::get(Target::get(
+        let message = Message::get(RequestTarget::get(
             "/backup",
             blob.into_iter().map(|name| ("blob", name)),
         ));

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{ANSWER_BYTES_MAX, Client, PAUSE_MAX, PAUSE_MIN};
 use crate::error::ClientError;
-use crate::message::{Message, Target};
+use crate::message::{Message, RequestTarget};
 
 /// The read timeout. A healthy node sends a keepalive every 15 seconds.
 const SILENCE: Duration = Duration::from_secs(40);
@@ -141,7 +141,7 @@ impl Events {
         })
     }
 
-    fn target(&self) -> Target {
+    fn target(&self) -> RequestTarget {
         let pairs = [
             ("after", self.query.after.as_deref()),
             ("cluster", self.query.cluster.as_deref()),
@@ -152,7 +152,7 @@ impl Events {
             ("type", self.query.kind.as_deref()),
         ];
         let given = pairs.into_iter();
-        Target::get(
+        RequestTarget::get(
             "/events",
             given.filter_map(|(name, value)| value.map(|value| (name, value))),
         )

@@ -30,14 +30,14 @@ const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 /// Method, path and query.
-pub(crate) struct Target {
+pub(crate) struct RequestTarget {
     method: Method,
     path: &'static str,
     /// The canonical query string, with sorted names and escaped values.
     query: String,
 }
 
-impl Target {
+impl RequestTarget {
     fn root() -> Self {
         Self {
             method: Method::POST,
@@ -102,7 +102,7 @@ pub fn is_read_only(operation: &str) -> bool {
 /// One call, ready to be signed for whichever endpoint takes it.
 pub(crate) struct Message {
     service: &'static str,
-    to: Target,
+    to: RequestTarget,
     content_type: &'static str,
     target: Option<String>,
     body: Bytes,
@@ -141,7 +141,7 @@ impl Message {
     pub(crate) fn caller_identity(form: &'static str) -> Self {
         Self {
             service: "sts",
-            to: Target::root(),
+            to: RequestTarget::root(),
             content_type: "application/x-www-form-urlencoded; charset=utf-8",
             target: None,
             body: Bytes::from_static(form.as_bytes()),
@@ -151,7 +151,7 @@ impl Message {
     }
 
     /// A GET request for a path such as `/events` or `/backup`.
-    pub(crate) fn get(to: Target) -> Self {
+    pub(crate) fn get(to: RequestTarget) -> Self {
         Self {
             service: "ecs",
             to,
@@ -171,7 +171,7 @@ impl Message {
         let body = Bytes::from(body.to_string());
         Self {
             service: "ecs",
-            to: Target::root(),
+            to: RequestTarget::root(),
             content_type: "application/x-amz-json-1.1",
             target: Some(format!("{prefix}.{operation}")),
             body_sha256: sha256_hex(&body),

@@ -18,7 +18,7 @@ use quorate_bugs::{Bug, is_seeded};
 use quorate_services::Context;
 
 use crate::turns::{self, Turns};
-use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Query, Wake};
 
 const EVERY_MS: u64 = 5000;
 /// A period is evaluated this long after its end, when the samples of every agent and proxy have reached the nodes.
@@ -70,9 +70,14 @@ impl Controller for Alarms {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         if cx.state.table().count(ALARM) == 0 {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let is_complete = observed.series.len() >= cx.state.present_nodes().count();
         let mut commands = Vec::new();
@@ -88,7 +93,7 @@ impl Controller for Alarms {
                 ),
             }
         }
-        Step::periodic(commands, EVERY_MS)
+        ControllerStep::periodic(commands, EVERY_MS)
     }
 }
 

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 
 use quorate_core::{Command, IdGenerator};
 use quorate_services::Context;
-use quorate_services::alerts::{self, Alert, ITEMS_MAX};
+use quorate_services::health::alerts::{self, Alert, ITEMS_MAX};
 use quorate_services::notifications::queue::{self, Message};
 use quorate_services::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
 use quorate_services::records::{Changes, Record, Resource as _};
 
-use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Query, Wake};
 
 /// The interval between checks. Each check queries every node and reads every row.
 const EVERY_MS: u64 = 10_000;
@@ -98,11 +98,11 @@ impl Controller for Alerts {
         cx: &Context<'_>,
         observed: Observations,
         mint: &mut IdGenerator,
-    ) -> Step {
+    ) -> ControllerStep {
         let [to, mut monitors] = [ALERTS, HEARTBEAT]
             .map(|prefix| Vec::from_iter(Record::<Recipient>::list(cx.state, prefix)));
         if to.is_empty() && monitors.is_empty() && cx.state.table().count(Alert::KIND) == 0 {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let (now_ms, mut commands) = (observed.uptime_ms, Vec::new());
         // Without recipients, treat the list as empty, so that reported problems are cleared.
@@ -141,7 +141,7 @@ impl Controller for Alerts {
             commands.push(changes.into_command());
             self.heartbeat_ms = Some(now_ms);
         }
-        Step::periodic(commands, EVERY_MS)
+        ControllerStep::periodic(commands, EVERY_MS)
     }
 }
 

@@ -21,7 +21,7 @@ use quorate_services::records::{Changes, Record};
 use quorate_services::security;
 
 use crate::renewal_advice::{Advice, Advised};
-use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Finished, Observations, OutsideCall, Wake};
 
 /// The interval between scans. Certificates become due for renewal without any change to the table.
 const RESCAN_MS: u64 = 600_000;
@@ -77,8 +77,13 @@ impl Controller for Certificates {
     /// An order that the CA leaves pending must not hold up the others.
     const CALLS_MAX: usize = 4;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
-        let (mut step, uptime_ms) = (Step::periodic(Vec::new(), 0), observed.uptime_ms);
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
+        let (mut step, uptime_ms) = (ControllerStep::periodic(Vec::new(), 0), observed.uptime_ms);
         if !observed.finished.is_empty() {
             for finished in observed.finished {
                 if let Finished::Certificate(order, progress) = finished {
@@ -126,9 +131,9 @@ impl Controller for Certificates {
                         .filter(|_| !is_recorded),
                 );
             } else if order.directory.is_some() {
-                step.calls.push(Call::PlaceOrder(order));
+                step.calls.push(OutsideCall::PlaceOrder(order));
             } else if order.key_algorithm.is_some() {
-                step.calls.push(Call::GenerateKey(order));
+                step.calls.push(OutsideCall::GenerateKey(order));
             } else {
                 let renewed = order.renew(cx.state, cx.keychain, cx.now);
                 step.commands
@@ -140,7 +145,7 @@ impl Controller for Certificates {
             .failed
             .values()
             .filter_map(|(at, _)| at.checked_sub(uptime_ms + 1));
-        Step {
+        ControllerStep {
             again_after_ms: Some(retries.fold(rescan_ms, u64::min) + 1),
             wake: Wake::Table,
             ..step
@@ -150,8 +155,11 @@ impl Controller for Certificates {
 
 impl Certificates {
     /// The orders that are due or advised, and the questions to the ACME server about the other certificates.
-    fn orders_and_questions(&mut self, cx: &Context<'_>) -> (Vec<Order>, Vec<Call>) {
-        let all = Order::all(cx.state, cx.now);
+    fn orders_and_questions(
+        &mut self,
+        cx: &Context<'_>,
+    ) -> (Vec<CertificateOrder>, Vec<OutsideCall>) {
+        let all = CertificateOrder::all(cx.state, cx.now);
         let current = BTreeSet::from_iter(all.iter().filter_map(|(it, _)| it.current.as_deref()));
         self.advised.retain(|it| current.contains(it));
         let (mut orders, mut questions) = (Vec::new(), Vec::new());
@@ -162,7 +170,7 @@ impl Certificates {
             {
                 orders.push(order);
             } else if current.is_some_and(|it| self.advised.should_ask(it, cx.now)) {
-                questions.push(Call::AskAdvice(order));
+                questions.push(OutsideCall::AskAdvice(order));
             }
         }
         (orders, questions)
@@ -171,10 +179,10 @@ impl Certificates {
     fn advance(
         &mut self,
         cx: &Context<'_>,
-        order: &Order,
+        order: &CertificateOrder,
         progress: Progress,
         uptime_ms: u64,
-        step: &mut Step,
+        step: &mut ControllerStep,
     ) {
         let result = match progress {
             // Fail early, because a failed validation counts against the CA's rate limit. Any HTTP listener will do, since a
@@ -198,7 +206,10 @@ impl Certificates {
                     (record.data.thumbprint, record.data.tokens) = (thumbprint, tokens);
                     Ok(())
                 });
-                published.inspect(|_| step.calls.push(Call::FinishOrder(order.clone(), url)))
+                published.inspect(|_| {
+                    step.calls
+                        .push(OutsideCall::FinishOrder(order.clone(), url));
+                })
             }
             Progress::Advised(advice) => {
                 let current = order.current.as_deref().unwrap_or_default();
@@ -222,7 +233,7 @@ impl Certificates {
     fn or_failure(
         &mut self,
         cx: &Context<'_>,
-        order: &Order,
+        order: &CertificateOrder,
         result: Result<Command, Exception>,
         uptime_ms: u64,
     ) -> Option<Command> {
@@ -235,7 +246,7 @@ impl Certificates {
     fn back_off(
         &mut self,
         cx: &Context<'_>,
-        order: &Order,
+        order: &CertificateOrder,
         (why, asked_ms): (&str, Option<u64>),
         uptime_ms: u64,
     ) -> Option<Command> {
@@ -279,7 +290,7 @@ pub struct AcmeDirectory {
 
 /// A certificate that must be issued: it is pending, has passed two thirds of its lifetime, or was signed by a CA that has been rotated.
 #[derive(Clone)]
-pub struct Order {
+pub struct CertificateOrder {
     /// The id of its row.
     pub id: String,
     /// Its DNS names.
@@ -298,7 +309,7 @@ pub struct Order {
     valid_from: Millis,
 }
 
-impl Order {
+impl CertificateOrder {
     /// The orders for all certificates that are due.
     #[must_use]
     pub fn due(state: &State, now: Millis) -> Vec<Self> {
@@ -324,7 +335,7 @@ impl Order {
                     > one.not_after_s - (one.not_after_s - one.not_before_s) / 3;
                 !is_old
                     && (source != Source::ClusterCa
-                        || one.ca_generation == security::Settings::of(state).generation())
+                        || one.ca_generation == security::SecuritySettings::of(state).generation())
             });
             let directory = match source {
                 Source::Imported => return None,

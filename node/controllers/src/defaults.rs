@@ -2,9 +2,10 @@
 //! after the state version has risen.
 
 use quorate_core::IdGenerator;
-use quorate_services::{Context, defaults, migration};
+use quorate_services::Context;
+use quorate_services::lifecycle::{defaults, migration};
 
-use crate::{ClockTrust, Controller, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// The controller that creates the default resources.
 pub struct Defaults;
@@ -14,19 +15,24 @@ impl Controller for Defaults {
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 20;
 
-    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, mint: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        _: Observations,
+        mint: &mut IdGenerator,
+    ) -> ControllerStep {
         let cx = &Context {
             request: mint.request(),
             ..*cx
         };
         if !defaults::exist(cx.state) {
-            Step::periodic(vec![defaults::create(cx)], 0)
+            ControllerStep::periodic(vec![defaults::create(cx)], 0)
         } else if cx.state.awaits_migration() {
-            Step::periodic(vec![migration::next_command(cx)], 0)
+            ControllerStep::periodic(vec![migration::next_command(cx)], 0)
         } else if cx.state.is_migrated() {
-            Step::default()
+            ControllerStep::default()
         } else {
-            Step::waiting_for(Wake::Always)
+            ControllerStep::waiting_for(Wake::Always)
         }
     }
 }

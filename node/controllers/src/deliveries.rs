@@ -10,7 +10,7 @@ use quorate_services::notifications::recipients::{ALERTS, HEARTBEAT, Recipient};
 use quorate_services::notifications::signing::SigningKey;
 use quorate_services::records::{Changes, Record, Resource as _};
 
-use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Finished, Observations, OutsideCall, Wake};
 
 /// The longest pause between retries. The pause starts at one second and doubles.
 const PAUSE_MAX_MS: u64 = 60_000;
@@ -37,7 +37,7 @@ const REASON_CHARS_MAX: usize = 400;
 
 /// The result of an attempt. The texts are reasons for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum DeliveryOutcome {
     /// The recipient accepted the message.
     Delivered,
     /// The message will be retried, and later messages wait for it.
@@ -48,7 +48,7 @@ pub enum Outcome {
     Refused(String),
 }
 
-impl Outcome {
+impl DeliveryOutcome {
     /// Classifies an HTTP status, or the error that prevented a response.
     #[must_use]
     pub fn of_http(result: Result<u16, String>) -> Self {
@@ -76,7 +76,12 @@ impl Controller for Deliveries {
     const RUNS_ON_STANDBY: bool = false;
     const CALLS_MAX: usize = 256;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let results =
             Vec::from_iter(
                 observed
@@ -91,9 +96,9 @@ impl Controller for Deliveries {
                     }),
             );
         if !results.is_empty() {
-            return Step::periodic(results, 0);
+            return ControllerStep::periodic(results, 0);
         }
-        let (table, mut step) = (cx.state.table(), Step::waiting_for(Wake::Table));
+        let (table, mut step) = (cx.state.table(), ControllerStep::waiting_for(Wake::Table));
         let all = Vec::from_iter(table.resources(Delivery::KIND, ""));
         let used = used_percent(cx.state);
         let mut unused = Vec::from_iter(
@@ -167,7 +172,12 @@ fn trim(
     (surplus > 0).then(|| changes.into_command())
 }
 
-fn attempt(cx: &Context<'_>, recipient: Record<Recipient>, waiting: &[&Row], step: &mut Step) {
+fn attempt(
+    cx: &Context<'_>,
+    recipient: Record<Recipient>,
+    waiting: &[&Row],
+    step: &mut ControllerStep,
+) {
     for delivery in waiting
         .iter()
         .take(OVERTAKEN_MAX + 1)
@@ -183,22 +193,25 @@ fn attempt(cx: &Context<'_>, recipient: Record<Recipient>, waiting: &[&Row], ste
         }
         if is_seeded(Bug::DeliveryForgotten) {
             step.commands
-                .extend(record(cx, delivery.id(), Outcome::Delivered));
+                .extend(record(cx, delivery.id(), DeliveryOutcome::Delivered));
         }
         return match Outgoing::of(cx, &delivery, recipient) {
-            Ok(outgoing) => step
-                .calls
-                .push(outgoing.map_or(Call::GenerateSigningKey, |it| Call::Deliver(Box::new(it)))),
+            Ok(outgoing) => {
+                step.calls
+                    .push(outgoing.map_or(OutsideCall::GenerateSigningKey, |it| {
+                        OutsideCall::Deliver(Box::new(it))
+                    }));
+            }
             Err(why) => step.commands.extend(record(
                 cx,
                 delivery.id(),
-                Outcome::Unavailable(why.message().to_owned()),
+                DeliveryOutcome::Unavailable(why.message().to_owned()),
             )),
         };
     }
 }
 
-fn record(cx: &Context<'_>, id: &str, outcome: Outcome) -> Option<Command> {
+fn record(cx: &Context<'_>, id: &str, outcome: DeliveryOutcome) -> Option<Command> {
     let (mut delivery, recipient) = (
         Record::<Delivery>::get(cx.state, id)?,
         Record::<Recipient>::get(cx.state, recipient_of(id))?,
@@ -209,12 +222,14 @@ fn record(cx: &Context<'_>, id: &str, outcome: Outcome) -> Option<Command> {
         delivery.data.failures,
     );
     match &outcome {
-        Outcome::Delivered => {
+        DeliveryOutcome::Delivered => {
             (status.delivered, status.failures_in_row, status.failure) =
                 (status.delivered + 1, 0, None);
             changes.delete(&delivery);
         }
-        Outcome::Unavailable(why) | Outcome::Failed(why) | Outcome::Refused(why) => {
+        DeliveryOutcome::Unavailable(why)
+        | DeliveryOutcome::Failed(why)
+        | DeliveryOutcome::Refused(why) => {
             tracing::warn!(
                 recipient = recipient.data.label,
                 why,
@@ -225,14 +240,14 @@ fn record(cx: &Context<'_>, id: &str, outcome: Outcome) -> Option<Command> {
                 status.failed_attempts + 1,
                 Some(why.chars().take(REASON_CHARS_MAX).collect()),
             );
-            if (matches!(outcome, Outcome::Refused(_)) || failures >= FAILURES_MAX)
+            if (matches!(outcome, DeliveryOutcome::Refused(_)) || failures >= FAILURES_MAX)
                 && !id.starts_with(HEARTBEAT)
             {
                 (status.dropped, status.dropped_at) = (status.dropped + 1, Some(cx.now));
                 changes.delete(&delivery);
             } else {
                 // Alerts stay in order, so that a resolution never arrives before its problem.
-                let can_be_overtaken = (matches!(outcome, Outcome::Failed(_))
+                let can_be_overtaken = (matches!(outcome, DeliveryOutcome::Failed(_))
                     || failures >= BLOCKING_FAILURES)
                     && !id.starts_with(ALERTS);
                 delivery.data = Delivery {

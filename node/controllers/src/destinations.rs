@@ -9,7 +9,7 @@ use quorate_services::records::Record;
 use quorate_services::volumes::destinations::Destination;
 use quorate_services::volumes::off_site::OffSite;
 
-use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Finished, Observations, OutsideCall, Wake};
 
 /// The interval between passes, and the shortest pause before any work is repeated.
 const AGAIN_MS: u64 = 3000;
@@ -49,7 +49,12 @@ impl Controller for Destinations {
     const GATHER_MS: u64 = 1000;
     const CALLS_MAX: usize = 8;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         for finished in &observed.finished {
             if let Finished::Destination(work) = finished {
                 self.ended_at_ms
@@ -58,7 +63,7 @@ impl Controller for Destinations {
         }
         let all = Vec::from_iter(Record::<Destination>::list(cx.state, ""));
         if all.is_empty() {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let is_sending = observed.clock == ClockTrust::Full && cx.state.mode() == Mode::Active;
         let off_site =
@@ -80,9 +85,11 @@ impl Controller for Destinations {
                     .get(work.key())
                     .is_none_or(|at| observed.uptime_ms >= at + pause_ms)
             });
-        Step {
-            calls: due.map(|(work, _)| Call::Destination(work)).collect(),
-            ..Step::periodic(Vec::new(), AGAIN_MS)
+        ControllerStep {
+            calls: due
+                .map(|(work, _)| OutsideCall::Destination(work))
+                .collect(),
+            ..ControllerStep::periodic(Vec::new(), AGAIN_MS)
         }
     }
 }

@@ -4,7 +4,7 @@ use quorate_core::IdGenerator;
 use quorate_services::{Context, fis};
 
 use crate::schedules::Attempt;
-use crate::{ClockTrust, Controller, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// The controller that advances experiments.
 pub struct Experiments;
@@ -15,10 +15,15 @@ impl Controller for Experiments {
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 100;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let running = fis::rows::running(cx.state);
         if running.is_empty() {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         // One experiment a pass: the runner writes audit records only if all commands of a pass are committed.
         let next = running
@@ -31,9 +36,9 @@ impl Controller for Experiments {
             resources: it.resources,
             denial: it.denial,
         });
-        Step {
+        ControllerStep {
             attempts: attempts.collect(),
-            ..Step::periodic(Vec::from_iter(command), Self::GATHER_MS)
+            ..ControllerStep::periodic(Vec::from_iter(command), Self::GATHER_MS)
         }
     }
 }

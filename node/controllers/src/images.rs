@@ -19,7 +19,7 @@ use quorate_services::ecr::usage::{Usage, while_unused};
 use quorate_services::records::{Changes, Record};
 
 use super::schedules::Attempt;
-use super::{ClockTrust, Controller, Observations, Step, Wake};
+use super::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// How long an unused layer is retained. A push may have skipped it because it exists, and a pull or a backup may be reading it.
 const UNUSED_KEPT_MS: u64 = 3_600_000;
@@ -54,19 +54,24 @@ impl Controller for Images {
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 10_000;
 
-    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        _: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let table = cx.state.table();
         if table.count(Blob::KIND) == 0 {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let is_trusted = Restoration::of(cx.state)
             .is_none_or(|it| it.mode == Mode::Active && cx.wall.since_ms(it.at) > AFTER_RESTORE_MS);
         if is_trusted && let Some(step) = expire(cx) {
             return step;
         }
-        Step {
+        ControllerStep {
             wake: Wake::Table,
-            ..Step::periodic(self.collect_unused(cx, is_trusted), AGAIN_MS)
+            ..ControllerStep::periodic(self.collect_unused(cx, is_trusted), AGAIN_MS)
         }
     }
 }
@@ -116,7 +121,7 @@ fn command(change: impl FnOnce(&mut Changes)) -> Command {
 }
 
 /// Deletes expired images. It uses a single command, so that the audit log lists exactly the images that were deleted.
-fn expire(cx: &Context<'_>) -> Option<Step> {
+fn expire(cx: &Context<'_>) -> Option<ControllerStep> {
     let usage = LazyCell::new(|| Usage::of(cx));
     let (mut changes, mut attempts, mut names) = (Changes::default(), Vec::new(), BTreeSet::new());
     'repositories: for repository in Record::<Repository>::list(cx.state, "") {
@@ -158,10 +163,10 @@ fn expire(cx: &Context<'_>) -> Option<Step> {
             }
         }
     }
-    (!names.is_empty()).then(|| Step {
+    (!names.is_empty()).then(|| ControllerStep {
         attempts,
         wake: Wake::Table,
-        ..Step::periodic(vec![while_unused(cx.state, names, changes)], AGAIN_MS)
+        ..ControllerStep::periodic(vec![while_unused(cx.state, names, changes)], AGAIN_MS)
     })
 }
 

@@ -1,5 +1,5 @@
 //! The leader's background control loops. Each [`Controller`] is a pure function from the state, the time and observations to a
-//! [`Step`]. Start reading at that trait; [`defaults`] is its smallest implementation.
+//! [`ControllerStep`]. Start reading at that trait; [`defaults`] is its smallest implementation.
 //!
 //! The server's **runner** drives every controller. It waits for leadership, checks the clock, gathers observations, proposes
 //! commands, makes external calls, and sleeps until a change or the next due time. The simulation uses the same runner.
@@ -65,7 +65,7 @@ pub trait Controller: Send + 'static {
         cx: &Context<'_>,
         observed: Observations,
         mint: &mut IdGenerator,
-    ) -> Step;
+    ) -> ControllerStep;
 }
 
 /// How much the leader's wall clock can be trusted to decide what is due, from least to most.
@@ -103,7 +103,7 @@ pub struct Observations {
     /// The instances' heartbeat ages, if requested.
     pub liveness: Option<Liveness>,
     /// The list of problems, if it was requested and could be built.
-    pub attention: Option<Vec<quorate_services::attention::Item>>,
+    pub attention: Option<Vec<quorate_services::health::attention::Item>>,
     /// The metric samples from each node that answered.
     pub series: Vec<NodeReply>,
     /// The events, if requested. If some are no longer retained, the error is the oldest cursor that this node can serve.
@@ -122,11 +122,11 @@ pub struct EventBatch {
 
 /// What a controller has decided.
 #[derive(Default)]
-pub struct Step {
+pub struct ControllerStep {
     /// The commands to propose, in order.
     pub commands: Vec<Command>,
     /// The external calls to make once every command is committed. A call is skipped if another with the same key is in flight.
-    pub calls: Vec<Call>,
+    pub calls: Vec<OutsideCall>,
     /// The audit log records to write once every command is committed.
     pub attempts: Vec<schedules::Attempt>,
     /// The delay after which the controller runs again, even if nothing changes.
@@ -149,7 +149,7 @@ pub enum Wake {
     Always,
 }
 
-impl Step {
+impl ControllerStep {
     fn waiting_for(wake: Wake) -> Self {
         Self {
             wake,
@@ -168,19 +168,19 @@ impl Step {
 }
 
 /// A request to something outside the cluster. A new leader may repeat a call that the previous leader made.
-pub enum Call {
+pub enum OutsideCall {
     /// Sends an HTTP request to an API destination.
     Http(schedules::HttpCall),
     /// Asks the operator's program or URL to create or destroy a machine.
     Provider(machines::ProviderCall),
     /// Places an order at an ACME directory.
-    PlaceOrder(certificates::Order),
+    PlaceOrder(certificates::CertificateOrder),
     /// Has an order's challenges validated, and fetches the certificate. The string is the order's URL.
-    FinishOrder(certificates::Order, String),
+    FinishOrder(certificates::CertificateOrder, String),
     /// Asks an ACME directory when a certificate should be renewed.
-    AskAdvice(certificates::Order),
+    AskAdvice(certificates::CertificateOrder),
     /// Generates a key for a certificate of the cluster's CA, off the controllers' thread.
-    GenerateKey(certificates::Order),
+    GenerateKey(certificates::CertificateOrder),
     /// Sends a message to a recipient.
     Deliver(Box<quorate_services::notifications::outgoing::Outgoing>),
     /// Generates the key that signs the messages of topics.
@@ -189,7 +189,7 @@ pub enum Call {
     Destination(destinations::Work),
 }
 
-impl Call {
+impl OutsideCall {
     /// Whether the call changes something outside the cluster, which the original of a restored cluster may be using.
     #[must_use]
     pub fn is_outward(&self) -> bool {
@@ -221,7 +221,7 @@ impl Call {
     }
 }
 
-/// The result of a [`Call`]. An error is a reason for the operator.
+/// The result of a [`OutsideCall`]. An error is a reason for the operator.
 #[derive(Clone)]
 pub enum Finished {
     /// The id of the run, and the status of the response.
@@ -229,9 +229,9 @@ pub enum Finished {
     /// Success means that the provider has accepted the request.
     Provider(machines::ProviderCall, Result<(), String>),
     /// The result of `PlaceOrder`, `FinishOrder`, `AskAdvice` or `GenerateKey`.
-    Certificate(certificates::Order, certificates::Progress),
+    Certificate(certificates::CertificateOrder, certificates::Progress),
     /// The delivery's id and outcome.
-    Delivery(String, deliveries::Outcome),
+    Delivery(String, deliveries::DeliveryOutcome),
     /// The new signing key, or `None` if it could not be generated.
     SigningKey(Option<quorate_pki::PrivateKey>),
     /// The work has committed its own results, because they can fill many log entries.

@@ -1,15 +1,15 @@
-//! Applies the newest version of each project. The decisions are in [`quorate_services::projects`], because plans use them too.
+//! Applies the newest version of each project. The decisions are in [`quorate_services::apps::projects`], because plans use them too.
 
 use std::collections::BTreeMap;
 
 use quorate_core::IdGenerator;
 use quorate_resources::Resource as _;
 use quorate_services::Context;
-use quorate_services::projects::{self, Project};
+use quorate_services::apps::projects::{self, Project};
 use quorate_services::records::Record;
 
 use crate::schedules::Attempt;
-use crate::{ClockTrust, Controller, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// The interval between passes while a version is being applied. A task can become healthy without any change of the state.
 const APPLYING_MS: u64 = 1000;
@@ -35,8 +35,8 @@ impl Controller for Projects {
         cx: &Context<'_>,
         observed: Observations,
         mint: &mut IdGenerator,
-    ) -> Step {
-        let mut step = Step::waiting_for(Wake::Table);
+    ) -> ControllerStep {
+        let mut step = ControllerStep::waiting_for(Wake::Table);
         self.idle
             .retain(|_, (_, at_ms)| observed.uptime_ms < *at_ms + MAINTAIN_MS);
         let mut rows = Vec::from_iter(cx.state.table().resources(Project::KIND, ""));
@@ -72,9 +72,9 @@ impl Controller for Projects {
                     denial: None,
                 });
                 self.last.clone_from(&row.key.id);
-                return Step {
+                return ControllerStep {
                     attempts: attempts.collect(),
-                    ..Step::periodic(vec![decision.command], 0)
+                    ..ControllerStep::periodic(vec![decision.command], 0)
                 };
             }
         }

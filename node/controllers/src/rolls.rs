@@ -11,13 +11,13 @@ use quorate_core::state::{Instance, InstanceStatus, Task, health};
 use quorate_core::{Command, IdGenerator};
 use quorate_services::Context;
 use quorate_services::fleet::hooks::{self, HookRun};
-use quorate_services::fleet::roll::{Member, Phase, Roll, Status, awaited_task, zone};
+use quorate_services::fleet::roll::{Roll, RollMember, RollPhase, RollStatus, awaited_task, zone};
 use quorate_services::records::Record;
 use quorate_services::volumes::rows::{Job, JobKind, Volume};
-use quorate_services::volumes::start::Order;
+use quorate_services::volumes::start::JobOrder;
 
 use crate::fleet_change::FleetChange;
-use crate::{ClockTrust, Controller, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// The controller that advances rolls.
 pub struct Rolls;
@@ -28,19 +28,24 @@ impl Controller for Rolls {
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 500;
 
-    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        _: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let is_open = |roll: &Record<Roll>| {
-            roll.data.status == Status::InProgress || !roll.data.members.is_empty()
+            roll.data.status == RollStatus::InProgress || !roll.data.members.is_empty()
         };
         let open: Vec<_> = Record::list(cx.state, "").filter(is_open).collect();
         if open.is_empty() {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let cx = Context {
             now: cx.wall,
             ..*cx
         };
-        Step::periodic(
+        ControllerStep::periodic(
             open.into_iter()
                 .filter_map(|roll| advance(&cx, roll))
                 .collect(),
@@ -52,7 +57,7 @@ impl Controller for Rolls {
 enum Progress {
     /// The phase continues. The text says what it is waiting for.
     Waiting(String),
-    Next(Phase),
+    Next(RollPhase),
     Done,
     Failed {
         reason: String,
@@ -86,12 +91,12 @@ fn begin_more(roll: &mut Roll, cx: &Context<'_>, step: &mut FleetChange) -> bool
             .state
             .live_tasks_on(&instance.id)
             .filter(|task| is_healthy(cx, task));
-        roll.members.push(Member {
+        roll.members.push(RollMember {
             instance: instance.id,
             phase: if roll.moves_volumes {
-                Phase::MovingVolumes
+                RollPhase::MovingVolumes
             } else {
-                Phase::Draining
+                RollPhase::Draining
             },
             volume_job: roll.moves_volumes.then(String::new),
             since: cx.now,
@@ -109,7 +114,12 @@ fn begin_more(roll: &mut Roll, cx: &Context<'_>, step: &mut FleetChange) -> bool
     !remaining.is_empty()
 }
 
-fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetChange) -> Progress {
+fn check(
+    roll: &Roll,
+    cx: &Context<'_>,
+    member: &mut RollMember,
+    step: &mut FleetChange,
+) -> Progress {
     let Some(instance) = cx
         .state
         .instance(&member.instance)
@@ -122,11 +132,11 @@ fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetCha
         output: String::new(),
     };
     match member.phase {
-        Phase::MovingVolumes => move_volumes(cx, instance, member, step).unwrap_or_else(failed),
-        Phase::Draining if instance.status == InstanceStatus::Active => {
+        RollPhase::MovingVolumes => move_volumes(cx, instance, member, step).unwrap_or_else(failed),
+        RollPhase::Draining if instance.status == InstanceStatus::Active => {
             failed("it was activated while it drained".to_owned())
         }
-        Phase::Draining => match awaited_task(cx.state, instance.id, cx.now) {
+        RollPhase::Draining => match awaited_task(cx.state, instance.id, cx.now) {
             Some(task) => Progress::Waiting(task),
             None if hooks::request(
                 cx,
@@ -136,39 +146,39 @@ fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetCha
                 &mut step.changes,
             ) =>
             {
-                Progress::Next(Phase::RunningHook)
+                Progress::Next(RollPhase::RunningHook)
             }
             None => Progress::Waiting("an earlier hook to end".to_owned()),
         },
-        Phase::RunningHook => {
+        RollPhase::RunningHook => {
             match HookRun::of(cx.state, instance.id).map(|run| run.data.status(cx.now)) {
-                Some(hooks::Status::Pending | hooks::Status::Running) => {
-                    Progress::Next(Phase::RunningHook)
+                Some(hooks::HookStatus::Pending | hooks::HookStatus::Running) => {
+                    Progress::Next(RollPhase::RunningHook)
                 }
-                Some(hooks::Status::Succeeded) => Progress::Next(Phase::Returning),
-                Some(hooks::Status::Failed { error, output }) => Progress::Failed {
+                Some(hooks::HookStatus::Succeeded) => Progress::Next(RollPhase::Returning),
+                Some(hooks::HookStatus::Failed { error, output }) => Progress::Failed {
                     reason: format!("the hook {} failed: {error}", roll.hook),
                     output,
                 },
                 None => failed("the result of its hook has expired".to_owned()),
             }
         }
-        Phase::Returning if !instance.connected => {
+        RollPhase::Returning if !instance.connected => {
             Progress::Waiting("its agent to connect".to_owned())
         }
-        Phase::Returning if instance.runtime_outage.is_some() => {
+        RollPhase::Returning if instance.runtime_outage.is_some() => {
             Progress::Waiting("its container runtime to answer".to_owned())
         }
-        Phase::Returning if member.was_active => {
+        RollPhase::Returning if member.was_active => {
             step.set_draining(instance.id, false);
-            Progress::Next(Phase::Restoring)
+            Progress::Next(RollPhase::Restoring)
         }
-        Phase::Returning => Progress::Done,
-        Phase::Restoring => match member.sticky_services.iter().find(|key| is_down(cx, key)) {
+        RollPhase::Returning => Progress::Done,
+        RollPhase::Restoring => match member.sticky_services.iter().find(|key| is_down(cx, key)) {
             Some(key) => Progress::Waiting(format!("service {key} to be healthy")),
             None => Progress::Done,
         },
-        Phase::Failed => Progress::Next(Phase::Failed),
+        RollPhase::Failed => Progress::Next(RollPhase::Failed),
     }
 }
 
@@ -176,7 +186,7 @@ fn check(roll: &Roll, cx: &Context<'_>, member: &mut Member, step: &mut FleetCha
 fn move_volumes(
     cx: &Context<'_>,
     instance: &Instance,
-    member: &mut Member,
+    member: &mut RollMember,
     step: &mut FleetChange,
 ) -> Result<Progress, String> {
     let last = member
@@ -208,23 +218,23 @@ fn move_volumes(
     else {
         member.volume_job = None;
         step.set_draining(instance.id, true);
-        return Ok(Progress::Next(Phase::Draining));
+        return Ok(Progress::Next(RollPhase::Draining));
     };
     let members = Record::<Roll>::get(cx.state, instance.cluster.as_str())
         .into_iter()
         .flat_map(|it| it.data.members);
-    let order = Order {
+    let order = JobOrder {
         kind: JobKind::Move,
         names: vec![name.clone()],
         excluded: members.map(|it| it.instance).collect(),
-        ..Order::default()
+        ..JobOrder::default()
     };
     let seed = format!("{} {} {}", instance.id, cx.state.applied_index(), cx.now.0);
     let job = order
         .start(cx, &instance.cluster, seed, &mut step.changes)
         .map_err(|why| why.message().to_owned())?;
     member.volume_job = Some(job.key.id);
-    Ok(Progress::Next(Phase::MovingVolumes))
+    Ok(Progress::Next(RollPhase::MovingVolumes))
 }
 
 fn is_healthy(cx: &Context<'_>, task: &Task) -> bool {
@@ -268,20 +278,20 @@ fn advance(cx: &Context<'_>, mut record: Record<Roll>) -> Option<Command> {
             Progress::Failed { reason, output } => {
                 let reason = format!("instance {}: {reason}", member.instance);
                 step.emit("ROLL_FAILED", reason.clone());
-                member.phase = Phase::Failed;
-                if roll.status != Status::Failed {
-                    (roll.status, roll.reason, roll.output) = (Status::Failed, reason, output);
+                member.phase = RollPhase::Failed;
+                if roll.status != RollStatus::Failed {
+                    (roll.status, roll.reason, roll.output) = (RollStatus::Failed, reason, output);
                 }
             }
         }
         roll.members.push(member);
     }
-    if roll.status == Status::InProgress
+    if roll.status == RollStatus::InProgress
         && roll.members.len() < roll.at_once
         && !begin_more(roll, cx, &mut step)
         && roll.members.is_empty()
     {
-        roll.status = Status::Completed;
+        roll.status = RollStatus::Completed;
         step.emit(
             "ROLL_COMPLETED",
             format!("the hook {} ran on {} instances", roll.hook, roll.done),

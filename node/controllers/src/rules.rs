@@ -16,7 +16,7 @@ use quorate_services::events::pattern::Pattern;
 use quorate_services::events::rules::{self, Cursor, Rule};
 use quorate_services::records::{Changes, Record};
 
-use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Query, Wake};
 
 /// While no event matches, the cursor is replicated this often, so that the next leader still has the events after it.
 const SAVE_AFTER_MS: u64 = 10_000;
@@ -63,18 +63,23 @@ impl Controller for Rules {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let applied = Point::after(cx.state.applied_index());
         let (Some((matcher, from)), Some(events)) = (self.start(), observed.events) else {
             (self.done, self.unsaved_since_ms) = (Some(applied), None);
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         };
         let batch = match events {
             Ok(batch) => batch,
             Err(kept) => {
                 tracing::warn!(%from, %kept, "rules may have missed events that this node no longer has");
                 self.done = Some(kept);
-                return Step::periodic(Vec::new(), 0);
+                return ControllerStep::periodic(Vec::new(), 0);
             }
         };
         // Later events may concern rules that this state does not have.
@@ -97,7 +102,7 @@ impl Controller for Rules {
             must_save,
         ) {
             self.unsaved_since_ms = None;
-            return Step::periodic(vec![command], 0);
+            return ControllerStep::periodic(vec![command], 0);
         }
         self.done = Some(until);
         self.unsaved_since_ms = self
@@ -107,9 +112,9 @@ impl Controller for Rules {
             true => Some(if has_events { 0 } else { Self::GATHER_MS }),
             false => self.unsaved_since_ms.map(save_in_ms),
         };
-        Step {
+        ControllerStep {
             again_after_ms,
-            ..Step::waiting_for(Wake::Always)
+            ..ControllerStep::waiting_for(Wake::Always)
         }
     }
 }

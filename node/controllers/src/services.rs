@@ -6,7 +6,7 @@ use quorate_core::ids::InstanceId;
 use quorate_core::{Command, IdGenerator, Liveness, MassSilence, Policy, reconcile};
 use quorate_services::Context;
 
-use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Query, Wake};
 
 /// The interval between periodic passes. Heartbeats and deadlines expire without any state change.
 const TICK_MS: u64 = 500;
@@ -44,7 +44,7 @@ impl Controller for Services {
         cx: &Context<'_>,
         observed: Observations,
         mint: &mut IdGenerator,
-    ) -> Step {
+    ) -> ControllerStep {
         let liveness = observed.liveness.map(|liveness| {
             let silences = MassSilence::all(cx.state, cx.policy, cx.now);
             self.outage
@@ -59,9 +59,9 @@ impl Controller for Services {
         );
         commands.truncate(COMMANDS_MAX);
         commands.iter().for_each(log_decision);
-        Step {
+        ControllerStep {
             wake: Wake::Services,
-            ..Step::periodic(
+            ..ControllerStep::periodic(
                 commands,
                 self.next_tick_ms.saturating_sub(observed.uptime_ms),
             )

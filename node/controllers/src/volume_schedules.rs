@@ -12,11 +12,11 @@ use quorate_services::records::{Changes, Record, Resource as _};
 use quorate_services::volumes::off_site::OffSite;
 use quorate_services::volumes::ownership::identity;
 use quorate_services::volumes::rows::{JobKind, JobOptions, Volume};
-use quorate_services::volumes::start::Order;
+use quorate_services::volumes::start::JobOrder;
 use quorate_services::volumes::users::Users;
 use quorate_services::volumes::{destinations, replicas};
 
-use crate::{ClockTrust, Controller, Observations, Step};
+use crate::{ClockTrust, Controller, ControllerStep, Observations};
 
 /// The interval between passes. A deployment or a first task can give a volume a schedule without any change to the table.
 const AGAIN_MS: u64 = 10_000;
@@ -36,7 +36,12 @@ impl Controller for VolumeSchedules {
     const CLOCK: ClockTrust = ClockTrust::Full;
     const GATHER_MS: u64 = 1000;
 
-    fn reconcile(&mut self, cx: &Context<'_>, _: Observations, mint: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        _: Observations,
+        mint: &mut IdGenerator,
+    ) -> ControllerStep {
         let mut users = BTreeMap::new();
         let is_scheduling =
             cx.state.mode() != Mode::Drill && destinations::unlisted(cx.state).is_none();
@@ -63,7 +68,7 @@ impl Controller for VolumeSchedules {
             )
             .filter(|_| !(has_replicas && std::mem::replace(&mut has_replica_job, true)))
         });
-        Step::periodic(
+        ControllerStep::periodic(
             commands
                 .chain(remove_orphans(cx))
                 .chain(stop_waiting_tasks(cx))
@@ -121,11 +126,11 @@ fn adoptions(cx: &Context<'_>) -> impl Iterator<Item = Command> {
 }
 
 /// The job that is due for a volume.
-fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -> Option<Order> {
+fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -> Option<JobOrder> {
     let policy = users.policy(name, volume).ok()?;
-    let order = Order {
+    let order = JobOrder {
         names: vec![name.to_owned()],
-        ..Order::default()
+        ..JobOrder::default()
     };
     let is_requested =
         OffSite::of(cx.state).is_some_and(|it| it.data.wants_backup(volume, &policy));
@@ -138,7 +143,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
             is_by_default: policy.has_default_schedule,
             ..JobOptions::default()
         };
-        return Some(Order { options, ..order });
+        return Some(JobOrder { options, ..order });
     }
     let newest = volume.history().rfind(|it| !it.is_absent)?;
     if policy.is_verification_due(volume, cx.wall) {
@@ -146,7 +151,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
             verifies_all: true,
             ..JobOptions::default()
         };
-        return Some(Order {
+        return Some(JobOrder {
             kind: JobKind::Verify,
             backup: Some(newest.id.clone()),
             options,
@@ -160,7 +165,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
         .backups
         .iter()
         .find(|it| it.is_expired && volume.check_deletion(&me, it).is_ok())?;
-    Some(Order {
+    Some(JobOrder {
         kind: JobKind::Delete,
         backup: Some(expired.id.clone()),
         ..order
@@ -168,7 +173,7 @@ fn due_order(cx: &Context<'_>, users: &Users<'_>, name: &str, volume: &Volume) -
 }
 
 /// Whether a volume with the default schedule is so new that its program may still be initializing it.
-fn is_too_new(cx: &Context<'_>, holder: &Instance, order: &Order) -> bool {
+fn is_too_new(cx: &Context<'_>, holder: &Instance, order: &JobOrder) -> bool {
     let tied_at = holder.sticky_volumes[&order.names[0]].tied_at;
     order.options.is_by_default && cx.now.since_ms(tied_at) < FIRST_DEFAULT_BACKUP_MS
 }

@@ -8,7 +8,7 @@ use crate::time::Millis;
 
 /// A node's verdict on the digests of one index.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DigestVerdict {
     /// All nodes reported the same digest.
     Equal,
     /// A majority of the voters agree on a digest. The listed nodes reported a different digest, so they have diverged.
@@ -19,11 +19,11 @@ pub enum Verdict {
 
 /// Compares the reported digests. Learners are checked, but count towards no majority.
 #[must_use]
-pub fn compare_digests(reported: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> Verdict {
+pub fn compare_digests(reported: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -> DigestVerdict {
     let mut digests = reported.values();
     let first = digests.next();
     if digests.all(|digest| Some(digest) == first) {
-        return Verdict::Equal;
+        return DigestVerdict::Equal;
     }
     let has_majority = |digest: &&Digest| {
         let agree = voters
@@ -32,10 +32,10 @@ pub fn compare_digests(reported: &BTreeMap<NodeId, Digest>, voters: &[NodeId]) -
         2 * agree.count() > voters.len()
     };
     let Some(right) = reported.values().find(has_majority) else {
-        return Verdict::Undecided;
+        return DigestVerdict::Undecided;
     };
     let others = reported.iter().filter(|(_, digest)| *digest != right);
-    Verdict::Wrong(others.map(|(node, _)| *node).collect())
+    DigestVerdict::Wrong(others.map(|(node, _)| *node).collect())
 }
 
 /// Whether nodes compute a digest after the entry proposed at `at`. They do so for the first entry in each interval of
@@ -62,10 +62,11 @@ mod tests {
 
     #[test]
     fn the_minority_is_wrong() {
-        let wrong = |nodes: &[u64]| Verdict::Wrong(nodes.iter().copied().map(NodeId).collect());
+        let wrong =
+            |nodes: &[u64]| DigestVerdict::Wrong(nodes.iter().copied().map(NodeId).collect());
         assert_eq!(
             compare_digests(&reported(&[7, 7, 7]), &VOTERS),
-            Verdict::Equal
+            DigestVerdict::Equal
         );
         assert_eq!(compare_digests(&reported(&[7, 7, 8]), &VOTERS), wrong(&[3]));
         assert_eq!(compare_digests(&reported(&[8, 7, 7]), &VOTERS), wrong(&[1]));
@@ -78,22 +79,31 @@ mod tests {
 
     #[test]
     fn without_a_majority_no_node_counts_as_diverged() {
-        assert_eq!(compare_digests(&reported(&[]), &VOTERS), Verdict::Equal);
-        assert_eq!(compare_digests(&reported(&[7]), &VOTERS), Verdict::Equal);
+        assert_eq!(
+            compare_digests(&reported(&[]), &VOTERS),
+            DigestVerdict::Equal
+        );
+        assert_eq!(
+            compare_digests(&reported(&[7]), &VOTERS),
+            DigestVerdict::Equal
+        );
         assert_eq!(
             compare_digests(&reported(&[7, 8]), &VOTERS),
-            Verdict::Undecided
+            DigestVerdict::Undecided
         );
         assert_eq!(
             compare_digests(&reported(&[7, 8, 9]), &VOTERS),
-            Verdict::Undecided
+            DigestVerdict::Undecided
         );
         assert_eq!(
             compare_digests(&reported(&[7, 8]), &VOTERS[..2]),
-            Verdict::Undecided
+            DigestVerdict::Undecided
         );
         let with_learners = reported(&[7, 0, 0, 8, 8]);
-        assert_eq!(compare_digests(&with_learners, &VOTERS), Verdict::Undecided);
+        assert_eq!(
+            compare_digests(&with_learners, &VOTERS),
+            DigestVerdict::Undecided
+        );
     }
 
     #[test]

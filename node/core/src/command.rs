@@ -33,7 +33,7 @@ pub use access_key::{AccessKeyDeletion, AccessKeyRejection, AccessKeyUpdate, New
 pub use agent::{ContainerObserved, NewInstance, PullReport, TaskObserved};
 pub use capacity::{NewProvider, NewWaiting, QueueStep, TaskDemand};
 pub use node::{Joining, NodeChange, NodeRejection};
-pub use proxy::{ProxyAssignment, ProxyReport, Verdict};
+pub use proxy::{ProxyAssignment, ProxyReport, TargetVerdict};
 pub use rejection::Rejection;
 pub use service::{
     HookStart, NewDeployment, NewEvent, NewService, ServiceStart, ServiceStep, ServiceStop,

@@ -129,7 +129,7 @@ impl Action {
 
 /// The kinds of events that a reader can filter by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum EventKind {
     /// ECS Task State Change.
     Task,
     /// ECS Container Instance State Change.
@@ -142,7 +142,7 @@ pub enum Kind {
     Fleet,
 }
 
-impl Kind {
+impl EventKind {
     /// Parses a kind's name from a reader's filter.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
@@ -172,13 +172,13 @@ impl Kind {
 impl Event {
     /// Its kind.
     #[must_use]
-    pub const fn kind(&self) -> Kind {
+    pub const fn kind(&self) -> EventKind {
         match self.what {
-            What::Task { .. } | What::Waiting(_) => Kind::Task,
-            What::Instance(_) => Kind::Instance,
-            What::Service(_) => Kind::Service,
-            What::Deployment { .. } => Kind::Deployment,
-            What::Fleet(_) => Kind::Fleet,
+            What::Task { .. } | What::Waiting(_) => EventKind::Task,
+            What::Instance(_) => EventKind::Instance,
+            What::Service(_) => EventKind::Service,
+            What::Deployment { .. } => EventKind::Deployment,
+            What::Fleet(_) => EventKind::Fleet,
         }
     }
 

@@ -30,7 +30,7 @@ pub struct Members {
 
 /// The leader's next step towards the membership that the records describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum MembershipStep {
     /// Transfer leadership to one of these voters first, because a leader does not remove itself.
     HandOver(BTreeSet<NodeId>),
     /// Make exactly these nodes the voters. Former voters leave the membership entirely.
@@ -45,14 +45,14 @@ pub enum Step {
 
 /// The next step, or `None` if the membership already matches the records.
 #[must_use]
-pub fn next(state: &State, members: &Members) -> Option<Step> {
+pub fn next(state: &State, members: &Members) -> Option<MembershipStep> {
     if let Some(step) = step_towards(voters(state, members), members) {
         return Some(step);
     }
     let gone = members.learners.iter().copied();
     let gone: BTreeSet<NodeId> = gone.filter(|node| is_removed(state, *node)).collect();
     if !gone.is_empty() {
-        return Some(Step::Drop(gone));
+        return Some(MembershipStep::Drop(gone));
     }
     let is_left_over = |old: &NodeId| !members.voters.contains(old) && !is_removed(state, *old);
     let caught_up = members.caught_up.iter();
@@ -67,29 +67,34 @@ pub fn next(state: &State, members: &Members) -> Option<Step> {
             && record.removed_at.is_none()
             && !is_member
     };
-    let retiring = replaced.find(is_left_over).map(Step::Retire);
-    retiring.or_else(|| state.nodes().find(is_new).map(|new| Step::Learn(new.node)))
+    let retiring = replaced.find(is_left_over).map(MembershipStep::Retire);
+    retiring.or_else(|| {
+        state
+            .nodes()
+            .find(is_new)
+            .map(|new| MembershipStep::Learn(new.node))
+    })
 }
 
 /// The next step towards the `wanted` voters. A leader that must leave waits until one of them has caught up.
-fn step_towards(mut wanted: BTreeSet<NodeId>, members: &Members) -> Option<Step> {
+fn step_towards(mut wanted: BTreeSet<NodeId>, members: &Members) -> Option<MembershipStep> {
     if wanted == members.voters {
         return None;
     }
     if wanted.contains(&members.leader) {
-        return Some(Step::Vote(wanted));
+        return Some(MembershipStep::Vote(wanted));
     }
     let successors = &wanted & &members.caught_up;
     let voting = &successors & &members.voters;
     if !voting.is_empty() {
-        return Some(Step::HandOver(voting));
+        return Some(MembershipStep::HandOver(voting));
     }
     if successors.is_empty() {
         return None;
     }
     // Only a voter can lead, so the successors vote beside the leader first.
     wanted.insert(members.leader);
-    Some(Step::Vote(wanted))
+    Some(MembershipStep::Vote(wanted))
 }
 
 /// Whether `node` still votes, although it is being removed or replaced.
@@ -333,9 +338,18 @@ mod tests {
         let step = |voters: &[u64], learners: &[u64]| next(&state, &members(voters, learners));
         assert_eq!(step(&[1, 2, 3], &[]), None);
         assert_eq!(step(&[1], &[2]), None, "a second one adds nothing");
-        assert_eq!(step(&[1], &[2, 3]), Some(Step::Vote(set(&[1, 2, 3]))));
-        assert_eq!(step(&[1, 2], &[3]), Some(Step::Vote(set(&[1, 2, 3]))));
-        assert_eq!(step(&[1, 2], &[3, 4]), Some(Step::Vote(set(&[1, 2, 3]))));
+        assert_eq!(
+            step(&[1], &[2, 3]),
+            Some(MembershipStep::Vote(set(&[1, 2, 3])))
+        );
+        assert_eq!(
+            step(&[1, 2], &[3]),
+            Some(MembershipStep::Vote(set(&[1, 2, 3])))
+        );
+        assert_eq!(
+            step(&[1, 2], &[3, 4]),
+            Some(MembershipStep::Vote(set(&[1, 2, 3])))
+        );
         assert_eq!(step(&[1, 2, 3], &[4]), None);
         let mut behind = members(&[1], &[2, 3]);
         behind.caught_up.remove(&NodeId(3));
@@ -351,7 +365,7 @@ mod tests {
         let three = members(&[1, 2, 3], &[]);
         assert_eq!(next(&state([invited]), &three), None);
         let come = state([replacing(4, 2)]);
-        assert_eq!(next(&come, &three), Some(Step::Learn(NodeId(4))));
+        assert_eq!(next(&come, &three), Some(MembershipStep::Learn(NodeId(4))));
         assert_eq!(next(&state([]), &three), None, "others were members before");
         let restored = Members {
             cluster_id: "anew".to_owned(),
@@ -364,13 +378,19 @@ mod tests {
     fn a_node_is_replaced_in_one_step_and_retired_afterwards() {
         let state = state([replacing(4, 2)]);
         let mut now = members(&[1, 2, 3], &[4]);
-        assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::Vote(set(&[1, 3, 4])))
+        );
         now.leader = NodeId(2);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[1, 3]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::HandOver(set(&[1, 3])))
+        );
         now.caught_up.remove(&NodeId(4));
         assert_eq!(next(&state, &now), None, "the old one votes until then");
         let done = members(&[1, 3, 4], &[]);
-        assert_eq!(next(&state, &done), Some(Step::Retire(NodeId(2))));
+        assert_eq!(next(&state, &done), Some(MembershipStep::Retire(NodeId(2))));
         let mut retired = state;
         retired.put_node(removed(2));
         assert_eq!(next(&retired, &done), None);
@@ -385,20 +405,32 @@ mod tests {
             removed(1),
         ]);
         let now = members(&[2, 3, 4], &[5, 6]);
-        assert_eq!(next(&state, &now), Some(Step::Vote(set(&[2, 4, 6]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::Vote(set(&[2, 4, 6])))
+        );
         let done = members(&[2, 4, 6], &[5]);
-        assert_eq!(next(&state, &done), Some(Step::Retire(NodeId(3))));
+        assert_eq!(next(&state, &done), Some(MembershipStep::Retire(NodeId(3))));
     }
 
     #[test]
     fn leadership_goes_only_to_a_node_that_stays() {
         let state = state([replacing(4, 1), replacing(5, 2)]);
         let mut now = members(&[1, 2, 3], &[4, 5]);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[3]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::HandOver(set(&[3])))
+        );
         now.caught_up.remove(&NodeId(3));
-        assert_eq!(next(&state, &now), Some(Step::Vote(set(&[1, 3, 4, 5]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::Vote(set(&[1, 3, 4, 5])))
+        );
         (now.voters, now.learners) = (set(&[1, 3, 4, 5]), set(&[]));
-        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[4, 5]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::HandOver(set(&[4, 5])))
+        );
         now.caught_up = set(&[1]);
         assert_eq!(next(&state, &now), None);
     }
@@ -407,38 +439,47 @@ mod tests {
     fn a_learner_is_replaced_too() {
         let state = state([record(4), replacing(5, 4)]);
         let now = members(&[1, 2, 3], &[4, 5]);
-        assert_eq!(next(&state, &now), Some(Step::Retire(NodeId(4))));
+        assert_eq!(next(&state, &now), Some(MembershipStep::Retire(NodeId(4))));
     }
 
     #[test]
     fn the_only_node_is_replaced_by_way_of_two() {
         let state = state([replacing(2, 1)]);
-        let both = Step::Vote(set(&[1, 2]));
+        let both = MembershipStep::Vote(set(&[1, 2]));
         assert_eq!(next(&state, &members(&[1], &[2])), Some(both));
         let mut now = members(&[1, 2], &[]);
-        assert_eq!(next(&state, &now), Some(Step::HandOver(set(&[2]))));
+        assert_eq!(
+            next(&state, &now),
+            Some(MembershipStep::HandOver(set(&[2])))
+        );
         now.leader = NodeId(2);
-        assert_eq!(next(&state, &now), Some(Step::Vote(set(&[2]))));
+        assert_eq!(next(&state, &now), Some(MembershipStep::Vote(set(&[2]))));
         now.voters = set(&[2]);
-        assert_eq!(next(&state, &now), Some(Step::Retire(NodeId(1))));
+        assert_eq!(next(&state, &now), Some(MembershipStep::Retire(NodeId(1))));
     }
 
     #[test]
     fn a_removed_node_leaves_and_the_last_voter_stays() {
         let gone = state([removed(3), removed(5)]);
         let now = members(&[1, 2, 3], &[5]);
-        assert_eq!(next(&gone, &now), Some(Step::Vote(set(&[1, 2]))));
+        assert_eq!(next(&gone, &now), Some(MembershipStep::Vote(set(&[1, 2]))));
         let learner = members(&[1, 2], &[5]);
-        assert_eq!(next(&gone, &learner), Some(Step::Drop(set(&[5]))));
+        assert_eq!(next(&gone, &learner), Some(MembershipStep::Drop(set(&[5]))));
         assert_eq!(next(&gone, &members(&[3], &[])), None);
         let filled = members(&[1, 2, 3], &[4]);
-        assert_eq!(next(&gone, &filled), Some(Step::Vote(set(&[1, 2, 4]))));
+        assert_eq!(
+            next(&gone, &filled),
+            Some(MembershipStep::Vote(set(&[1, 2, 4])))
+        );
         let anyway = state([NodeRecord {
             votes_anyway: true,
             ..record(4)
         }]);
         let four = members(&[1, 2, 3], &[4]);
-        assert_eq!(next(&anyway, &four), Some(Step::Vote(set(&[1, 2, 3, 4]))));
+        assert_eq!(
+            next(&anyway, &four),
+            Some(MembershipStep::Vote(set(&[1, 2, 3, 4])))
+        );
     }
 
     #[test]

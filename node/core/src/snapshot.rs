@@ -15,7 +15,7 @@ use sha2::{Digest as _, Sha256};
 use crate::codec::{self, CodecError};
 use crate::command::Reply;
 use crate::ids::{ClusterName, Family, RequestId, ServiceKey};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{
     AccessKey, CapacityProvider, Cluster, FamilyRecord, Instance, NodeRecord, PastTaskSet, Queue,
     RegisteredDefinition, Revision, Service, ServiceDeployment, ServiceEvent, ServiceTokenRecord,
@@ -122,7 +122,7 @@ impl Write for Hashing {
 /// The format that `state` is written in: one that every program which knows its version can read.
 #[must_use]
 pub fn format_of(state: &State) -> u32 {
-    if !state.follows(Rule::SnapshotSections) {
+    if !state.follows(ReplayRule::SnapshotSections) {
         FORMAT_WITHOUT_SECTIONS
     } else {
         FORMAT

@@ -31,7 +31,7 @@ const ETHERTYPE_ARP: u16 = 0x0806;
 type Mac = [u8; 6];
 
 #[derive(Debug, PartialEq, Eq)]
-enum Step {
+enum AddressStep {
     Wait,
     Probe,
     Announce,
@@ -46,7 +46,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn step(&mut self, now: Instant) -> Step {
+    fn step(&mut self, now: Instant) -> AddressStep {
         // Stagger the timeout by MAC address, so that the other machines hear the first claim in time.
         let takeover_delay = TAKE_AFTER + TICK * u32::from(self.mac[5] % 8);
         let (silence, was_holder) = (now - self.heard_at, self.is_holder);
@@ -54,13 +54,13 @@ impl Candidate {
         let is_due = self.is_holder != was_holder
             || self.sent_at.is_none_or(|at| now - at >= ANNOUNCE_EVERY);
         if !is_due || !self.is_holder && silence < PROBE_AFTER {
-            return Step::Wait;
+            return AddressStep::Wait;
         }
         self.sent_at = Some(now);
         if self.is_holder {
-            Step::Announce
+            AddressStep::Announce
         } else {
-            Step::Probe
+            AddressStep::Probe
         }
     }
 
@@ -205,14 +205,14 @@ impl FloatingAddress {
                 _ = ticks.tick() => {}
             }
             let sender = match candidate.step(Instant::now()) {
-                Step::Wait => None,
+                AddressStep::Wait => None,
                 // Silence on a link that is down says nothing about the holder.
                 _ if !self.has_carrier(netlink).await => {
                     (candidate.is_holder, candidate.heard_at) = (false, Instant::now());
                     None
                 }
-                Step::Probe => Some(Ipv4Addr::UNSPECIFIED),
-                Step::Announce => {
+                AddressStep::Probe => Some(Ipv4Addr::UNSPECIFIED),
+                AddressStep::Announce => {
                     let message = address().lifetimes(LIFETIME_S, LIFETIME_S).build();
                     let renewal = netlink.address().replace(message);
                     renewal.execute().await.map_err(io::Error::other)?;
@@ -246,18 +246,18 @@ mod tests {
         };
         assert_eq!(
             [900, 1000, 1100].map(|ms| one.step(at(ms))),
-            [Step::Wait, Step::Probe, Step::Wait]
+            [AddressStep::Wait, AddressStep::Probe, AddressStep::Wait]
         );
         assert!(!one.hear([9; 6], at(1200)), "the holder answered");
         assert_eq!(
             [3100, 3200, 3300].map(|ms| one.step(at(ms))),
-            [Step::Probe, Step::Announce, Step::Wait]
+            [AddressStep::Probe, AddressStep::Announce, AddressStep::Wait]
         );
         assert_eq!(
             [[9; 6], [1; 6]].map(|other| one.hear(other, at(3400))),
             [false, true]
         );
-        assert_eq!(one.step(at(3900)), Step::Wait);
+        assert_eq!(one.step(at(3900)), AddressStep::Wait);
     }
 
     #[test]

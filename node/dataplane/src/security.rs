@@ -136,7 +136,7 @@ pub fn joins_members(rule: &Rule) -> bool {
 }
 
 #[derive(Default)]
-pub(crate) struct Policy {
+pub(crate) struct FilterPolicy {
     boundaries: Boundaries,
     /// The rules by security group id, then by table key.
     rules: HashMap<String, BTreeMap<String, Rule>>,
@@ -150,7 +150,7 @@ pub(crate) struct Policy {
     pub(crate) rule_removed_at: Option<tokio::time::Instant>,
 }
 
-impl Policy {
+impl FilterPolicy {
     pub(crate) fn apply(&mut self, changes: &[Change], table: &Table) {
         self.boundaries.apply(changes);
         // Removals first: an address may pass from one task to another.

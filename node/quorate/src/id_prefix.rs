@@ -14,12 +14,12 @@ const CANDIDATES_SHOWN: usize = 5;
 
 /// The kind of resource that an id identifies.
 #[derive(Clone, Copy)]
-pub(crate) enum Kind {
+pub(crate) enum IdKind {
     Task,
     Instance,
 }
 
-impl Kind {
+impl IdKind {
     /// Whether `text` is the start of an id, and not a whole one.
     pub(crate) fn is_prefix(self, text: &str) -> bool {
         let (digits, length) = match self {
@@ -134,9 +134,9 @@ mod tests {
         assert_eq!(completed("f"), Ok("f".to_owned()));
         assert_eq!(completed("0"), Err(2));
         assert!(
-            !Kind::Task.is_prefix("")
-                && !Kind::Task.is_prefix("db")
-                && !Kind::Task.is_prefix(&"a".repeat(32))
+            !IdKind::Task.is_prefix("")
+                && !IdKind::Task.is_prefix("db")
+                && !IdKind::Task.is_prefix(&"a".repeat(32))
         );
     }
 }

@@ -36,14 +36,17 @@ use quorate_proto::build_info;
 use quorate_raft::Threads;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::commands::setup::Joining;
-use crate::commands::{
-    ClientArgs, agent, backup, cluster, deploy, diff, env, events, instance, key, network, node,
-    plan, recover, secret, security, server, service, setup, status, task, token, upgrade, volume,
-    why,
-};
+use crate::commands::ClientArgs;
 use crate::failure::{Exit, Failure};
 use crate::signals::die_with;
+use commands::daemons::{agent, server};
+use commands::identity::{env, key, security};
+use commands::inspect::{diff, events, plan, why};
+use commands::machines::setup::Joining;
+use commands::machines::{cluster, instance, network, setup, token};
+use commands::nodes::{backup, node, recover, upgrade};
+use commands::start::status;
+use commands::workloads::{deploy, secret, service, task, volume};
 
 /// A node allocates many small objects on several threads, and the system allocator spends a sixth of the node's time on them.
 /// jemalloc also returns free memory to the system, so that a node under load does not grow.
@@ -62,7 +65,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run a development cluster with a sample application on this machine
-    Dev(commands::dev::DevArgs),
+    Dev(commands::start::dev::DevArgs),
     /// Print the variables that point AWS tools at `quorate dev`: eval "$(quorate env)"
     Env(env::EnvArgs),
     /// Create a new cluster, with this machine as its first node. Prints the commands with which other machines join. The cluster
@@ -73,7 +76,7 @@ enum Command {
     /// Take this machine out of its cluster, and erase its keys and its state. Asks before it deletes a volume
     Leave {
         #[command(flatten)]
-        args: commands::leave::LeaveArgs,
+        args: commands::machines::leave::LeaveArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -87,23 +90,23 @@ enum Command {
     /// Search the audit logs of all nodes
     Audit {
         #[command(flatten)]
-        args: commands::audit::AuditArgs,
+        args: commands::identity::audit::AuditArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// Send alerts by webhook or e-mail when something needs attention
     Alerts {
         #[command(subcommand)]
-        command: commands::alerts::AlertsCommand,
+        command: commands::inspect::alerts::AlertsCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// Check whether a Terraform stack or a task definition works on Quorate. Exits with 1 if anything would fail
-    Check(commands::check::CheckArgs),
+    Check(commands::workloads::check::CheckArgs),
     /// List and change the limits on what can be stored
     Quota {
         #[command(subcommand)]
-        command: commands::quota::QuotaCommand,
+        command: commands::nodes::quota::QuotaCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -158,7 +161,7 @@ enum Command {
     /// Start tasks at set times, and show the runs of schedules and rules
     Schedule {
         #[command(subcommand)]
-        command: commands::schedule::ScheduleCommand,
+        command: commands::workloads::schedule::ScheduleCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -172,7 +175,7 @@ enum Command {
     /// Run an image, or a directory with a Dockerfile, and print its URL. Run it again to deploy a change
     Launch {
         #[command(flatten)]
-        args: commands::launch::LaunchArgs,
+        args: commands::start::launch::LaunchArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -181,28 +184,28 @@ enum Command {
     /// Show the output of a Compose project, a service or a task
     Logs {
         #[command(flatten)]
-        args: commands::logs::LogsArgs,
+        args: commands::inspect::logs::LogsArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// Run a command in a container, and exit with its code
     Exec {
         #[command(flatten)]
-        args: commands::exec::ExecArgs,
+        args: commands::inspect::exec::ExecArgs,
         #[command(flatten)]
         access: access::Access,
     },
     /// Forward local ports to a container
     PortForward {
         #[command(flatten)]
-        args: commands::port_forward::PortForwardArgs,
+        args: commands::inspect::port_forward::PortForwardArgs,
         #[command(flatten)]
         access: access::Access,
     },
     /// Show the CPU, memory and network use of services, tasks and instances
     Top {
         #[command(flatten)]
-        args: commands::top::TopArgs,
+        args: commands::inspect::top::TopArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -243,7 +246,7 @@ enum Command {
     /// Test whether a service survives faults; list and stop experiments
     Chaos {
         #[command(subcommand)]
-        command: commands::chaos::ChaosCommand,
+        command: commands::inspect::chaos::ChaosCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -271,28 +274,28 @@ enum Command {
     /// Push, list and delete images in the cluster's registry
     Image {
         #[command(subcommand)]
-        command: commands::image::ImageCommand,
+        command: commands::workloads::image::ImageCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// Sign Docker in to the registry; show and configure the registry
     Registry {
         #[command(subcommand)]
-        command: commands::registry::RegistryCommand,
+        command: commands::machines::registry::RegistryCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// List OpenID Connect providers, and configure single sign-on and the cluster's own issuer
     Oidc {
         #[command(subcommand)]
-        command: commands::oidc::OidcCommand,
+        command: commands::identity::oidc::OidcCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
     /// Sign in through the cluster's identity provider, in a browser
     Login {
         #[command(flatten)]
-        args: commands::login::LoginArgs,
+        args: commands::identity::login::LoginArgs,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -322,7 +325,7 @@ enum Command {
     /// List, describe and configure load balancers
     Lb {
         #[command(subcommand)]
-        command: commands::lb::LbCommand,
+        command: commands::workloads::lb::LbCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -350,11 +353,11 @@ enum Command {
         client_args: ClientArgs,
     },
     /// Check this machine for problems, and show how to fix them. Exits with 1 if a check fails
-    Doctor(commands::doctor::DoctorArgs),
+    Doctor(commands::nodes::doctor::DoctorArgs),
     /// Collect diagnostics for a bug report
     Debug {
         #[command(subcommand)]
-        command: commands::debug::DebugCommand,
+        command: commands::nodes::debug::DebugCommand,
         #[command(flatten)]
         client_args: ClientArgs,
     },
@@ -442,26 +445,28 @@ fn run(command: Command) -> Result<(), Failure> {
 )]
 async fn run_small(command: Command) -> Result<(), Failure> {
     match command {
-        Command::Dev(args) => commands::dev::run(args).await,
+        Command::Dev(args) => commands::start::dev::run(args).await,
         Command::Status { check, client_args } => status::run(&client_args, check).await,
         Command::Image {
             command,
             client_args,
-        } => Box::pin(commands::image::run(command, &client_args)).await,
+        } => Box::pin(commands::workloads::image::run(command, &client_args)).await,
         Command::Registry {
             command,
             client_args,
-        } => Box::pin(commands::registry::run(command, &client_args)).await,
+        } => Box::pin(commands::machines::registry::run(command, &client_args)).await,
         Command::Oidc {
             command,
             client_args,
-        } => Box::pin(commands::oidc::run(command, &client_args)).await,
-        Command::Login { args, client_args } => commands::login::run(&args, &client_args).await,
-        Command::Leave { args, client_args } => {
-            Box::pin(commands::leave::run(&args, &client_args)).await
+        } => Box::pin(commands::identity::oidc::run(command, &client_args)).await,
+        Command::Login { args, client_args } => {
+            commands::identity::login::run(&args, &client_args).await
         }
-        Command::Logout(access) => commands::login::logout(&access).await,
-        Command::Console { client_args } => commands::console::run(&client_args).await,
+        Command::Leave { args, client_args } => {
+            Box::pin(commands::machines::leave::run(&args, &client_args)).await
+        }
+        Command::Logout(access) => commands::identity::login::logout(&access).await,
+        Command::Console { client_args } => commands::start::console::run(&client_args).await,
         Command::Task {
             command,
             client_args,
@@ -471,12 +476,18 @@ async fn run_small(command: Command) -> Result<(), Failure> {
             client_args,
         } => service::run(command, &client_args).await,
         Command::Deploy { args, client_args } => deploy::run(&args, &client_args).await,
-        Command::Logs { args, client_args } => commands::logs::run(&args, &client_args).await,
-        Command::Exec { args, access } => commands::exec::run(&args, &access.client()?).await,
-        Command::PortForward { args, access } => {
-            commands::port_forward::run(args, access.client()?).await
+        Command::Logs { args, client_args } => {
+            commands::inspect::logs::run(&args, &client_args).await
         }
-        Command::Top { args, client_args } => commands::top::run(&args, &client_args).await,
+        Command::Exec { args, access } => {
+            commands::inspect::exec::run(&args, &access.client()?).await
+        }
+        Command::PortForward { args, access } => {
+            commands::inspect::port_forward::run(args, access.client()?).await
+        }
+        Command::Top { args, client_args } => {
+            commands::inspect::top::run(&args, &client_args).await
+        }
         Command::Cluster {
             command,
             client_args,
@@ -493,20 +504,22 @@ async fn run_small(command: Command) -> Result<(), Failure> {
             command,
             client_args,
         } => token::run(command, &client_args).await,
-        Command::Audit { args, client_args } => commands::audit::run(args, &client_args).await,
+        Command::Audit { args, client_args } => {
+            commands::identity::audit::run(args, &client_args).await
+        }
         Command::Alerts {
             command,
             client_args,
-        } => commands::alerts::run(command, &client_args).await,
+        } => commands::inspect::alerts::run(command, &client_args).await,
         Command::Chaos {
             command,
             client_args,
-        } => commands::chaos::run(command, &client_args).await,
-        Command::Check(args) => commands::check::run(&args),
+        } => commands::inspect::chaos::run(command, &client_args).await,
+        Command::Check(args) => commands::workloads::check::run(&args),
         Command::Quota {
             command,
             client_args,
-        } => commands::quota::run(command, &client_args).await,
+        } => commands::nodes::quota::run(command, &client_args).await,
         Command::Ca {
             command,
             client_args,
@@ -519,7 +532,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Schedule {
             command,
             client_args,
-        } => commands::schedule::run(command, &client_args).await,
+        } => commands::workloads::schedule::run(command, &client_args).await,
         Command::Secret {
             command,
             client_args,
@@ -535,7 +548,7 @@ async fn run_small(command: Command) -> Result<(), Failure> {
         Command::Lb {
             command,
             client_args,
-        } => commands::lb::run(command, &client_args).await,
+        } => commands::workloads::lb::run(command, &client_args).await,
         Command::Backup {
             command,
             client_args,
@@ -557,15 +570,15 @@ async fn run_small(command: Command) -> Result<(), Failure> {
             client_args,
         } => plan::run(command, &client_args).await,
         Command::Launch { args, client_args } => {
-            Box::pin(commands::launch::run(&args, &client_args)).await
+            Box::pin(commands::start::launch::run(&args, &client_args)).await
         }
         Command::Compose(command) => Box::pin(commands::compose::run(command)).await,
-        Command::Capacity { client_args } => commands::capacity::run(&client_args).await,
-        Command::Doctor(args) => commands::doctor::run(&args).await,
+        Command::Capacity { client_args } => commands::machines::capacity::run(&client_args).await,
+        Command::Doctor(args) => commands::nodes::doctor::run(&args).await,
         Command::Debug {
             command,
             client_args,
-        } => commands::debug::run(command, &client_args).await,
+        } => commands::nodes::debug::run(command, &client_args).await,
         Command::Completion { shell } => commands::manual::completion(shell, Cli::command()),
         Command::Manual { directory } => commands::manual::pages(&directory, Cli::command()),
         Command::SampleApp(args) => sample_app::run(&args).await,

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use clap::{Arg, Args as _, Command, CommandFactory as _};
 
-use crate::commands::{ClientArgs, agent, server};
+use crate::commands::ClientArgs;
+use crate::commands::daemons::{agent, server};
 use crate::settings::Role;
 
 const UPDATE: &str = "UPDATE_OPERATIONS=1 tests/run -E 'test(reference::)'";

@@ -5,7 +5,7 @@ use quorate_client::{Client, DESCRIBED_AT_ONCE};
 use quorate_operations::ecs;
 
 use crate::failure::{Exit, Failure};
-use crate::id_prefix::Kind;
+use crate::id_prefix::IdKind;
 use crate::render::short;
 use crate::response::Requests;
 
@@ -53,12 +53,12 @@ impl TargetArgs {
                 return Ok(Target::Service(service.service_name.clone()));
             }
         }
-        if !(Kind::Task.is_prefix(name)
+        if !(IdKind::Task.is_prefix(name)
             || name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
         {
             return Err(self.not_found());
         }
-        Kind::Task
+        IdKind::Task
             .complete_one(client, &self.cluster, name)
             .await
             .map(Target::Task)

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_core::agreement::{self, Verdict};
+use quorate_core::agreement::{self, DigestVerdict};
 use quorate_core::ids::NodeId;
 use quorate_core::snapshot::Digest;
 use tokio::time::{MissedTickBehavior, interval};
@@ -38,7 +38,7 @@ struct Round {
     /// The nodes that need not be asked again.
     answered: BTreeSet<NodeId>,
     /// The result of the latest comparison.
-    verdict: Verdict,
+    verdict: DigestVerdict,
     is_over: bool,
 }
 
@@ -48,7 +48,7 @@ impl Round {
             index,
             reported: BTreeMap::from([(me, own)]),
             answered: BTreeSet::from([me]),
-            verdict: Verdict::Equal,
+            verdict: DigestVerdict::Equal,
             is_over: false,
         }
     }
@@ -64,7 +64,7 @@ impl Round {
             log_verdict(self.index, &self.reported, &verdict);
             self.verdict = verdict;
         }
-        matches!(&self.verdict, Verdict::Wrong(nodes) if nodes.contains(&shared.me.node))
+        matches!(&self.verdict, DigestVerdict::Wrong(nodes) if nodes.contains(&shared.me.node))
     }
 
     /// Queries all nodes that have not answered, concurrently.
@@ -92,15 +92,15 @@ impl Round {
     }
 }
 
-fn log_verdict(index: u64, reported: &BTreeMap<NodeId, Digest>, verdict: &Verdict) {
+fn log_verdict(index: u64, reported: &BTreeMap<NodeId, Digest>, verdict: &DigestVerdict) {
     match verdict {
-        Verdict::Equal => {}
-        Verdict::Wrong(nodes) => tracing::error!(
+        DigestVerdict::Equal => {}
+        DigestVerdict::Wrong(nodes) => tracing::error!(
             index,
             ?nodes,
             "the state of these nodes differs from the majority's; they will stop, and must join again with empty disks and new ids"
         ),
-        Verdict::Undecided => tracing::error!(
+        DigestVerdict::Undecided => tracing::error!(
             index,
             said = ?reported,
             "nodes that applied the same entries have different states, and no state has a majority, so it is not known yet which is wrong"

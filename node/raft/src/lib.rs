@@ -74,7 +74,7 @@ pub use recovery::offline::{Contents, InspectError, OfflineStore, inspect};
 pub use start::start;
 pub use start_error::StartError;
 pub use state_machine::ChangeSet;
-pub use status::{Status, is_quorum};
+pub use status::{RaftStatus, is_quorum};
 pub use storage::engine::{EngineError, EngineKind, UnknownEngine};
 pub use storage::guard::Loss;
 pub use storage::log_store::{StoreError, StoreIdentity, identity};

@@ -23,7 +23,7 @@ use crate::membership::leaderless::Leaderless;
 use crate::proposals::{Origin, ProposeError, Proposed};
 use crate::shared::Shared;
 use crate::state_machine::ChangeSet;
-use crate::status::Status;
+use crate::status::RaftStatus;
 use crate::storage::disk::bytes_below;
 use crate::transport::{ChannelKind, Greeting, Handshake, MESSAGE_BYTES, RaftService, Wire};
 
@@ -226,7 +226,7 @@ impl Consensus {
 
     /// This node's current Raft status.
     #[must_use]
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftStatus {
         self.shared.status()
     }
 

@@ -26,7 +26,7 @@ use crate::membership::leaderless::Leaderless;
 use crate::membership::watermarks::{PeerWatermarks, Watermarks};
 use crate::proposals::{Origin, ProposeError, Proposed};
 use crate::state_machine::{Raft, View};
-use crate::status::{CANDIDATE, LEADER, RaftStatus, Status};
+use crate::status::{CANDIDATE, EngineStatus, LEADER, RaftStatus};
 use crate::storage::log_store::LogStore;
 use crate::storage::snapshot::Snapshots;
 use crate::submit::Submitter;
@@ -103,10 +103,10 @@ impl Shared {
             .await
     }
 
-    pub(crate) fn status(&self) -> Status {
+    pub(crate) fn status(&self) -> RaftStatus {
         // Read the applied index first, so that openraft's indexes are never lower.
         let applied_index = *self.view.applied().borrow();
-        let known = RaftStatus::of(&self.raft.metrics().borrow_watched());
+        let known = EngineStatus::of(&self.raft.metrics().borrow_watched());
         // The reported leadership lags openraft's by a moment, so both must agree that this node leads.
         let mut leadership = self.leadership.borrow().clone();
         leadership.is_me &= known.role == LEADER;
@@ -116,7 +116,7 @@ impl Shared {
         } else {
             known.role
         };
-        Status {
+        RaftStatus {
             node: self.me.node,
             cluster_id: self.address.cluster.clone(),
             leadership,

@@ -23,7 +23,7 @@ use crate::membership::{Member, cluster_id, join, quorum, steps};
 use crate::node::Consensus;
 use crate::shared::{RaftThreads, Shared};
 use crate::start_error::StartError;
-use crate::state_machine::{Machine, Raft, View};
+use crate::state_machine::{Raft, ReplicatedState, View};
 use crate::storage::disk::Disk;
 use crate::storage::log_store::{self, LogStore, StoreConfig};
 use crate::storage::snapshot::Snapshots;
@@ -247,7 +247,9 @@ fn peer_calls(opened: &Opened) -> Calls {
 }
 
 /// Opens the log and the snapshots, and checks that no entries are missing between them.
-pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine), StartError> {
+pub(crate) async fn open(
+    config: &ConsensusConfig,
+) -> Result<(LogStore, ReplicatedState), StartError> {
     let disk = Disk {
         files: Arc::clone(&config.files),
         threads: config.threads,
@@ -266,7 +268,7 @@ pub(crate) async fn open(config: &ConsensusConfig) -> Result<(LogStore, Machine)
         })?;
         state_version::check(&log, config.knows)?;
         divergence::check(&log)?;
-        let machine = Machine::open(&config, opening, log.clone())?;
+        let machine = ReplicatedState::open(&config, opening, log.clone())?;
         Ok::<_, StartError>((log, machine))
     });
     let (mut log, machine) = opened.await.map_err(StartError::Threads)??;

@@ -112,7 +112,7 @@ struct Unpublished {
 }
 
 /// The replicated state, and its position in the log.
-pub(crate) struct Machine {
+pub(crate) struct ReplicatedState {
     state: State,
     applied_state: AppliedState,
     view: View,
@@ -123,7 +123,7 @@ pub(crate) struct Machine {
     knows: StateVersion,
 }
 
-impl Machine {
+impl ReplicatedState {
     /// Loads the newest snapshot on `disk`, or starts with an empty state if there is no snapshot. `log` stores the catalogue.
     pub(crate) fn open(
         config: &ConsensusConfig,
@@ -284,7 +284,7 @@ fn panic_text(panic: &(dyn Any + Send)) -> String {
     format!("apply panicked: {}", text.unwrap_or("no text"))
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for ReplicatedState {
     type SnapshotData = SnapshotFile;
     type SnapshotBuilder = Builder;
 
@@ -407,4 +407,4 @@ fn as_openraft(kept: StoredSnapshot) -> alias::SnapshotOf<Types, SnapshotFile> {
 }
 
 /// openraft with this state machine.
-pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub(crate) type Raft = openraft::Raft<Types, ReplicatedState>;

@@ -11,7 +11,7 @@ use crate::types::{Membership, Types};
 
 /// This node's Raft status at one moment.
 #[derive(Clone, Debug)]
-pub struct Status {
+pub struct RaftStatus {
     /// This node.
     pub node: NodeId,
     /// Its cluster.
@@ -42,7 +42,7 @@ pub struct Status {
     pub stopped: Option<StopReason>,
 }
 
-impl Status {
+impl RaftStatus {
     /// Whether this node can serve: there is a leader, and nothing has failed here.
     #[must_use]
     pub fn is_ready(&self) -> bool {
@@ -79,7 +79,7 @@ pub(crate) fn quorums(membership: &Membership) -> Vec<BTreeSet<NodeId>> {
 }
 
 /// The part of the status that comes from openraft's metrics.
-pub(crate) struct RaftStatus {
+pub(crate) struct EngineStatus {
     pub(crate) role: &'static str,
     pub(crate) members: Vec<Member>,
     pub(crate) voters: Vec<NodeId>,
@@ -90,7 +90,7 @@ pub(crate) struct RaftStatus {
     pub(crate) matched: BTreeMap<NodeId, u64>,
 }
 
-impl RaftStatus {
+impl EngineStatus {
     pub(crate) fn of(metrics: &RaftMetrics<Types>) -> Self {
         let membership = metrics.membership_config.membership();
         let matched = metrics.replication.iter().flatten();
@@ -112,9 +112,9 @@ impl RaftStatus {
     }
 }
 
-/// The value of [`Status::role`] on a leader.
+/// The value of [`RaftStatus::role`] on a leader.
 pub(crate) const LEADER: &str = "leader";
-/// The value of [`Status::role`] on a candidate.
+/// The value of [`RaftStatus::role`] on a candidate.
 pub(crate) const CANDIDATE: &str = "candidate";
 
 fn role(state: ServerState) -> &'static str {
@@ -128,7 +128,7 @@ fn role(state: ServerState) -> &'static str {
 }
 
 /// Exports the status as metrics. The committed and applied counters are log indexes, so they count entries.
-pub(crate) fn measure(status: &Status) {
+pub(crate) fn measure(status: &RaftStatus) {
     metrics::gauge!("quorate_has_leader")
         .set(f64::from(u8::from(status.leadership.leader.is_some())));
     metrics::gauge!("quorate_is_leader").set(f64::from(u8::from(status.leadership.is_me)));

@@ -9,7 +9,7 @@ use crate::membership::leader_health::Checks;
 use crate::membership::versions;
 use crate::membership::watermarks::Broadcaster;
 use crate::shared::Shared;
-use crate::status::{self, Status};
+use crate::status::{self, RaftStatus};
 use crate::storage::snapshot::LogUsage;
 
 /// Runs the periodic work until dropped.
@@ -45,7 +45,7 @@ struct Newest {
 }
 
 /// Triggers a snapshot or a purge if the log exceeds its size or age limits. openraft enforces the limit on entry count.
-async fn compact_log(shared: &Shared, status: &Status, newest: &mut Newest) {
+async fn compact_log(shared: &Shared, status: &RaftStatus, newest: &mut Newest) {
     let newest_bytes = shared.snapshots.newest().map_or(0, |kept| kept.file.length);
     let limits = &shared.config.log_limits.beside(newest_bytes);
     if newest.index != status.snapshot_index {
@@ -73,7 +73,7 @@ async fn compact_log(shared: &Shared, status: &Status, newest: &mut Newest) {
     }
 }
 
-async fn report_watermarks(shared: &Shared, status: &Status, broadcaster: &mut Broadcaster) {
+async fn report_watermarks(shared: &Shared, status: &RaftStatus, broadcaster: &mut Broadcaster) {
     let may_receive = shared.admitted_by.lock().clone();
     broadcaster
         .broadcast(

@@ -53,7 +53,7 @@ pub struct Tag {
 /// The settings of the registry.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Settings {
+pub struct RegistrySettings {
     /// The host in `repositoryUri`, regardless of the address that the client called.
     pub host: Option<String>,
     /// Account ids and host names that mean this registry in a task definition.
@@ -64,7 +64,7 @@ pub struct Settings {
     pub replication: Replication,
 }
 
-impl Settings {
+impl RegistrySettings {
     /// The id of the only row.
     pub const ID: &str = "cluster";
 
@@ -101,5 +101,5 @@ pub struct Replication {
 kinds!(
     Image = "ecr:image",
     Tag = "ecr:tag",
-    Settings = "ecr:registry"
+    RegistrySettings = "ecr:registry"
 );

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use quorate_raft::{StartError, StopReason, StoreError};
 use quorate_services::keychain::KeyFileError;
 
+use crate::bootstrap::joining::JoinError;
+use crate::bootstrap::listeners::BeginError;
 use crate::config::ConfigError;
-use crate::joining::JoinError;
-use crate::listeners::BeginError;
 use crate::telemetry::TelemetryError;
 
 /// Why a node did not start, or ended by itself.

@@ -1,7 +1,7 @@
 //! A node of the control plane. This crate adds the listeners and background tasks to the API handlers (`quorate-services`), Raft
 //! (`quorate-raft`) and the replicated state (`quorate-core`).
 //!
-//! Start reading at [`run`] in `node.rs`, which is all that a program needs. [`NodeServices`] is the same node without sockets.
+//! Start reading at [`run`] in `bootstrap/node.rs`, which is all that a program needs. [`NodeServices`] is the same node without sockets.
 //! Then follow an API call through four modules:
 //!
 //! 1. [`http`](mod@crate::http) authenticates and decodes the request.
@@ -19,11 +19,11 @@
 //! - A *closed* cluster accepts only TLS, and only agents that joined with a token.
 //! - A restored cluster is on *standby* until it is activated. A *drill* is a restored cluster that only tests a backup.
 
+pub mod backups;
+mod bootstrap;
 pub mod clock;
 pub mod config;
 pub mod controllers;
-pub mod destination;
-pub mod disaster;
 pub mod dispatch;
 pub mod executor;
 pub mod gateway;
@@ -32,35 +32,23 @@ pub mod planner;
 pub mod registry;
 pub mod telemetry;
 
-mod backups;
 mod error;
-mod first_key;
-mod founding;
 mod heartbeats;
-mod joining;
-mod listeners;
-mod members_file;
 mod monitoring;
-mod node;
-mod oidc;
 mod outbound;
-mod own_address;
-mod revocation;
 mod security;
-mod services;
-mod setup;
 
+pub use bootstrap::first_key::FILE as FIRST_ACCESS_KEY;
+pub use bootstrap::founding::FIRST_TOKENS;
+pub use bootstrap::joining::{JoinError, arrive};
+pub use bootstrap::listeners::BeginError;
+pub use bootstrap::listeners::address_toward;
+pub use bootstrap::members_file::last_known_peers;
+pub use bootstrap::node::run;
+pub use bootstrap::own_address::{foreign_address, store_detected_address};
+pub use bootstrap::prepare::{join_cluster, prepare_founding, write_restored_access_key};
+pub use bootstrap::services::NodeServices;
 pub use config::{Config, ConfigError};
 pub use error::ServerError;
-pub use first_key::FILE as FIRST_ACCESS_KEY;
-pub use founding::FIRST_TOKENS;
-pub use joining::{JoinError, arrive};
-pub use listeners::BeginError;
-pub use listeners::address_toward;
-pub use members_file::last_known_peers;
-pub use node::run;
-pub use own_address::{foreign_address, store_detected_address};
 pub use quorate_raft::{entropy, files};
 pub use quorate_services::keychain::{self, KeyFileError, Keychain};
-pub use services::NodeServices;
-pub use setup::{join_cluster, prepare_founding, write_restored_access_key};

@@ -15,7 +15,7 @@ use rustic_core::{DataId, Id, TreeId};
 use crate::blobs::{Index, pack_in};
 use crate::fingerprints::{Fingerprint, Fingerprints};
 use crate::packs::{Packer, SealedBlob};
-use crate::source::{Content, Entry, Walk};
+use crate::source::{Content, DirectoryEntry, Walk};
 use crate::{CHUNK_BYTES, EMPTY_TREE, EMPTY_TREE_HALVES, Hash, Repository, sha256};
 
 /// The size of a batch. It limits the open files, and the chunks in memory to 8 MiB.
@@ -77,7 +77,7 @@ impl<'a, 'p> Archiver<'a, 'p> {
         summary: &mut SnapshotSummary,
     ) -> io::Result<TreeId> {
         let mut parents = vec![self.nodes_of(parent)];
-        for Entry {
+        for DirectoryEntry {
             mut node,
             depth,
             content,

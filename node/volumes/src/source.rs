@@ -22,7 +22,7 @@ const PATH_MAX_BYTES: usize = 3500;
 pub(crate) type Reading = Arc<dyn Send + Sync>;
 
 /// One name in the directory.
-pub(crate) struct Entry {
+pub(crate) struct DirectoryEntry {
     pub(crate) node: Node,
     /// The number of directories above the node. The volume's own directory has the depth 0.
     pub(crate) depth: usize,
@@ -83,7 +83,7 @@ impl Walk {
         }
     }
 
-    fn visit(&mut self, path: &Path, handle: File) -> io::Result<Option<Entry>> {
+    fn visit(&mut self, path: &Path, handle: File) -> io::Result<Option<DirectoryEntry>> {
         let depth = self.directories.len();
         if depth > DEPTH_MAX || path.as_os_str().len() > PATH_MAX_BYTES {
             return Err(io::Error::other(format!(
@@ -116,7 +116,7 @@ impl Walk {
                 _reading: self.reading.clone(),
             });
         }
-        Ok(Some(Entry {
+        Ok(Some(DirectoryEntry {
             node,
             depth,
             content,
@@ -125,7 +125,7 @@ impl Walk {
 }
 
 impl Iterator for Walk {
-    type Item = Entry;
+    type Item = DirectoryEntry;
 
     fn next(&mut self) -> Option<Self::Item> {
         while self.progress.check().is_ok()

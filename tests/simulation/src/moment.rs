@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_core::State;
 use quorate_core::ids::NodeId;
-use quorate_raft::Status;
+use quorate_raft::RaftStatus;
 
 /// The part of the run that is under way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct NodeView {
     /// The node's copy of the replicated state.
     pub state: Arc<State>,
     /// The node's Raft status: its term, its leader, and its last, committed, snapshot and applied indexes.
-    pub status: Status,
+    pub status: RaftStatus,
 }
 
 /// One host: an instance's machine, with its container runtime.

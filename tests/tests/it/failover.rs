@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_client::{client_token, is_read_only};
-use quorate_services::{Kind, Operation, Service};
+use quorate_services::{Operation, OperationKind, Service};
 use quorate_tests::ecs::{CLUSTER, Ecs, strings};
 use quorate_tests::harness::{TestCluster, eventually};
 use quorate_tests::tools::Operator;
@@ -301,7 +301,7 @@ fn the_client_repeats_every_read_and_no_write() {
     let misclassified: Vec<String> = Service::all()
         .flat_map(Service::operations)
         .filter(|row| {
-            let is_read = row.kind() != Kind::Write && !with_effects.contains(&row.name);
+            let is_read = row.kind() != OperationKind::Write && !with_effects.contains(&row.name);
             is_read_only(row.name) != is_read
         })
         .map(Operation::action)

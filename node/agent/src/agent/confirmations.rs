@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
-use crate::assigned::Assigned;
-use crate::observe::{Observed, ObservedTask, Phase};
 use crate::runtime::TaskId;
+use crate::tasks::assigned::Assigned;
+use crate::tasks::observe::{ContainerPhase, Observed, ObservedTask};
 
 /// The tasks whose confirmation the control plane awaits.
 #[derive(Debug, Default)]
@@ -76,7 +76,7 @@ fn required(task: &ObservedTask) -> Option<Vec<String>> {
         .map(|one| {
             one.runtime_id
                 .clone()
-                .filter(|_| one.phase == Phase::Running)
+                .filter(|_| one.phase == ContainerPhase::Running)
         })
         .collect()
 }
@@ -86,13 +86,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::assigned::AssignedTask;
-    use crate::gpus::tests::asking;
-    use crate::runtime::{ListedContainer, ListedState, Tag};
+    use crate::machine::gpus::tests::asking;
+    use crate::runtime::{ContainerTag, ListedContainer, ListedState};
+    use crate::tasks::assigned::AssignedTask;
 
     #[test]
     fn a_task_is_confirmed_only_by_an_answer_from_after_its_time() {
-        let tag = Tag {
+        let tag = ContainerTag {
             essential: true,
             ..asking("1", 0).tag
         };

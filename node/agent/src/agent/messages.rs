@@ -6,11 +6,11 @@ use quorate_proto::agent as wire;
 use tokio::time::Instant;
 
 use super::Agent;
-use crate::assigned;
-use crate::identity::Duplicate;
-use crate::observe::Observed;
+use crate::connection::identity::Duplicate;
+use crate::connection::session::SessionEvent;
 use crate::runtime::{Runtime, TaskId};
-use crate::session::SessionEvent;
+use crate::tasks::assigned;
+use crate::tasks::observe::Observed;
 
 /// How long an agent that has started, or has heard from a leader, waits for its full set before it starts containers by itself.
 /// A session needs four round trips, so this is enough on a link with a round-trip time of 3 s.

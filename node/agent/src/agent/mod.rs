@@ -22,23 +22,23 @@ pub use wiring::{Environment, run_in, run_with_hooks, run_with_runners};
 pub(crate) use wiring::{Services, run_with};
 
 use self::confirmations::{ConfirmationQuery, Confirmations};
-use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
-use crate::gpus;
-use crate::inspection::Inspection;
-use crate::launch::Launcher;
-use crate::metadata::{Query, TaskView};
+use crate::connection::session::{Session, SessionEvent, SessionReport};
+use crate::machine::gpus;
+use crate::machine::inspection::Inspection;
 use crate::monitor::Monitor;
-use crate::observe::Observed;
-use crate::plan::{Action, Retention, plan};
-use crate::report::Reporter;
 use crate::runtime::{
-    ContainerSpec, Key, ListedContainer, Port, Release, Runtime, RuntimeError, StartError, Started,
-    StopSignal, TaskId, with_causes,
+    ContainerKey, ContainerSpec, ListedContainer, Port, Release, Runtime, RuntimeError, StartError,
+    Started, StopSignal, TaskId, with_causes,
 };
-use crate::session::{Session, SessionEvent, SessionReport};
-use crate::stored::Stored;
+use crate::tasks::assigned::Assigned;
+use crate::tasks::launch::Launcher;
+use crate::tasks::metadata::{Query, TaskView};
+use crate::tasks::observe::Observed;
+use crate::tasks::plan::{Action, Retention, plan};
+use crate::tasks::report::Reporter;
+use crate::tasks::stored::Stored;
 
 /// How often deadlines (stop timeouts, cleanups) are checked.
 const TICK: Duration = Duration::from_millis(500);
@@ -59,9 +59,9 @@ const FAILURES_UNTIL_DOWN: u32 = 2;
 
 /// The result of a background operation.
 enum Completion {
-    Started(Key, Result<Started, StartError>),
-    Signalled(Key, Result<(), RuntimeError>),
-    Removed(Key, Result<(), RuntimeError>),
+    Started(ContainerKey, Result<Started, StartError>),
+    Signalled(ContainerKey, Result<(), RuntimeError>),
+    Removed(ContainerKey, Result<(), RuntimeError>),
     Released(TaskId, Result<(), RuntimeError>),
     /// `None` if the listing was skipped.
     Listed(Instant, Result<Option<Vec<ListedContainer>>, RuntimeError>),
@@ -104,7 +104,7 @@ struct Agent<R> {
     /// Owns all background operations, so that none outlives the agent.
     work: JoinSet<Completion>,
     /// Cancels the container starts that are in flight.
-    cancels: BTreeMap<Key, CancellationToken>,
+    cancels: BTreeMap<ContainerKey, CancellationToken>,
     wakeup: Arc<Notify>,
     is_listing: bool,
     must_list_again: bool,
@@ -372,7 +372,7 @@ impl<R: Runtime> Agent<R> {
         });
     }
 
-    fn signal(&mut self, key: Key, signal: StopSignal, now: Instant) {
+    fn signal(&mut self, key: ContainerKey, signal: StopSignal, now: Instant) {
         let Some(container) = self.observed.container_mut(&key) else {
             return;
         };
@@ -389,7 +389,7 @@ impl<R: Runtime> Agent<R> {
             .spawn(async move { Completion::Signalled(key, runtime.signal(&id, signal).await) });
     }
 
-    fn remove(&mut self, key: Key) {
+    fn remove(&mut self, key: ContainerKey) {
         let Some(container) = self.observed.container_mut(&key) else {
             return;
         };

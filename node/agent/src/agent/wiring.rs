@@ -11,28 +11,28 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::{Agent, Confirmations};
-use crate::addresses::Addresses;
-use crate::assigned::Assigned;
 use crate::clock::Clock;
 use crate::config::AgentError;
-use crate::connect::Connect;
-use crate::hooks::HookRunner;
-use crate::host::Host;
-use crate::identity::Identity;
-use crate::image_proxy::ImageProxy;
-use crate::inspection::Inspection;
-use crate::launch::Launcher;
-use crate::metadata::{self, Endpoint, Listening};
+use crate::connection::addresses::Addresses;
+use crate::connection::channel::Connect;
+use crate::connection::identity::Identity;
+use crate::connection::session::Session;
+use crate::connection::task_requests::NodeClient;
+use crate::images::registry_proxy::ImageProxy;
+use crate::machine::hooks::HookRunner;
+use crate::machine::host::Host;
+use crate::machine::inspection::Inspection;
+use crate::machine::own_address::OwnAddress;
 use crate::monitor::Monitor;
 use crate::network::ProxyOnly;
-use crate::node_client::NodeClient;
-use crate::observe::Observed;
-use crate::own_address::OwnAddress;
-use crate::report::Reporter;
 use crate::runtime::Runtime;
 use crate::s3::S3;
-use crate::session::Session;
-use crate::stored::Stored;
+use crate::tasks::assigned::Assigned;
+use crate::tasks::launch::Launcher;
+use crate::tasks::metadata::{self, Endpoint, Listening};
+use crate::tasks::observe::Observed;
+use crate::tasks::report::Reporter;
+use crate::tasks::stored::Stored;
 use crate::volumes::VolumeRunner;
 
 /// Capacity of the queue of session events. The agent's loop consumes them faster than a node sends them.
@@ -182,7 +182,7 @@ pub(crate) async fn run_with<R: Runtime>(
         let runs = observed.task(&id).is_some_and(|it| {
             it.containers
                 .values()
-                .any(|one| one.phase == crate::observe::Phase::Running)
+                .any(|one| one.phase == crate::tasks::observe::ContainerPhase::Running)
         });
         has_remote_engine |= runs && !task.boot.is_empty() && task.boot != boot;
         assigned.recall(&task, identity.instance_id());
@@ -230,7 +230,7 @@ pub(crate) async fn run_with<R: Runtime>(
         images: services.images.map(Arc::new),
     });
     let session = Session {
-        pulls: crate::pulls::runner(launcher.for_successors()),
+        pulls: crate::images::pulls::runner(launcher.for_successors()),
         inspection: Arc::clone(&inspection),
         host,
         addresses: nodes.recalled(&identity),

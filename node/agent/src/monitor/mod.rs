@@ -33,9 +33,9 @@ use tokio::time::{Instant, timeout};
 use self::spools::Spools;
 use self::write_events::WriteEvents;
 use crate::config::Config;
-use crate::connect::Connect;
-use crate::runtime::access::{Access, Container};
-use crate::runtime::{ListedContainer, ListedState, Tag};
+use crate::connection::channel::Connect;
+use crate::runtime::access::{Container, ContainerAccess};
+use crate::runtime::{ContainerTag, ListedContainer, ListedState};
 
 /// A container is removed after this long even if its output could not be read to the end.
 const COLLECT_WAIT: Duration = Duration::from_secs(60);
@@ -61,7 +61,7 @@ struct Tracked {
 
 /// Owns the log collectors, the spools and the connection that ships logs and metrics.
 pub(crate) struct Monitor {
-    access: Access,
+    access: ContainerAccess,
     connect: Connect,
     spools: Spools,
     traffic_directory: PathBuf,
@@ -77,7 +77,7 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    pub(crate) fn new(config: &Config, access: Access, connect: Connect) -> Arc<Self> {
+    pub(crate) fn new(config: &Config, access: ContainerAccess, connect: Connect) -> Arc<Self> {
         Arc::new(Self {
             access,
             connect,
@@ -113,7 +113,12 @@ impl Monitor {
     }
 
     /// Records a successful container start that began at `began`. A listing that began later takes precedence.
-    pub(crate) fn note_start(self: &Arc<Self>, tag: Tag, runtime_id: String, began: Instant) {
+    pub(crate) fn note_start(
+        self: &Arc<Self>,
+        tag: ContainerTag,
+        runtime_id: String,
+        began: Instant,
+    ) {
         self.note(
             Container {
                 tag,

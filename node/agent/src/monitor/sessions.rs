@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::Monitor;
-use crate::connect::Wire;
+use crate::connection::channel::Wire;
 use crate::runtime::session_io::{Input, Output, SessionIo};
 
 const SESSIONS_MAX: usize = 256;

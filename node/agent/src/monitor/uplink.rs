@@ -14,7 +14,7 @@ use super::sessions::Sessions;
 use super::usage::{self, Readings};
 use super::{Contact, Monitor};
 use crate::clock;
-use crate::connect::Wire;
+use crate::connection::channel::Wire;
 
 const SAMPLE_EVERY: Duration = Duration::from_secs(5);
 /// Timeout for a shipment. It allows for a full shipment at about 30 kbit/s.

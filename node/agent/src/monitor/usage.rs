@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use quorate_proto::monitoring::TaskUsage;
 use tokio::time::Instant;
 
-use crate::runtime::Key;
+use crate::runtime::ContainerKey;
 use crate::runtime::access::Counters;
 
 const UNITS_PER_CORE: f64 = 1024.0;
 
 /// The counters of each container, and when they were read.
-pub(super) type Readings = BTreeMap<Key, (Counters, Instant)>;
+pub(super) type Readings = BTreeMap<ContainerKey, (Counters, Instant)>;
 
 /// Each task's usage between two readings. Containers that are missing from `before` are skipped.
 pub(super) fn between(before: &Readings, after: &Readings) -> Vec<TaskUsage> {
@@ -65,7 +65,7 @@ mod tests {
             ["a", "b"]
                 .map(|name| {
                     (
-                        Key {
+                        ContainerKey {
                             task,
                             container: name.to_owned(),
                         },

@@ -4,6 +4,7 @@
 //! Traffic does not depend on the agent. While the agent is down, the kernel still forwards and filters, and the data plane still
 //! serves DNS.
 
+pub(crate) mod access_logs;
 mod boundaries;
 mod conntrack;
 pub(crate) mod dataplane;

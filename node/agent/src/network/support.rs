@@ -108,7 +108,7 @@ pub(super) async fn used_ranges(netlink: &Netlink, config: &Config) -> io::Resul
     let nodes = config
         .nodes
         .iter()
-        .flat_map(|node| crate::dial::last_resolved(node))
+        .flat_map(|node| crate::connection::tcp::last_resolved(node))
         .map(|node| node.ip());
     // With systemd-resolved, the first file lists only the local stub resolver.
     let files = [

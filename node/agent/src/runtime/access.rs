@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use quorate_proto::monitoring::TerminalSize;
 use tokio::net::TcpStream;
 
-use super::Tag;
+use super::ContainerTag;
 pub(crate) use super::docker::access::DockerAccess;
 pub(crate) use super::process::access::ProcessAccess;
 use super::session_io::SessionIo;
@@ -15,7 +15,7 @@ use super::session_io::SessionIo;
 /// A container that has been started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Container {
-    pub(crate) tag: Tag,
+    pub(crate) tag: ContainerTag,
     pub(crate) runtime_id: String,
     /// `None` while it runs.
     pub(crate) exited_at_ms: Option<i64>,
@@ -29,7 +29,7 @@ pub(crate) enum LogSource {
     Local(PathBuf, u32),
     /// Standard output and standard error as they were written, each rotated through this many files.
     Plain([PathBuf; 2], u32),
-    /// The output is available only from the engine's API, through [`Access::follow`].
+    /// The output is available only from the engine's API, through [`ContainerAccess::follow`].
     Engine,
 }
 
@@ -56,12 +56,12 @@ pub(crate) struct Counters {
 
 /// A handle to the containers of either runtime. Its errors are messages for the user.
 #[derive(Clone)]
-pub(crate) enum Access {
+pub(crate) enum ContainerAccess {
     Docker(DockerAccess),
     Process(ProcessAccess),
 }
 
-impl Access {
+impl ContainerAccess {
     pub(crate) async fn log_source(&self, runtime_id: &str) -> Result<LogSource, String> {
         match self {
             Self::Docker(docker) => docker.log_source(runtime_id).await,

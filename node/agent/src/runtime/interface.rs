@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    ContainerSpec, Key, ListedContainer, ListedState, RuntimeError, StartError, Started,
+    ContainerKey, ContainerSpec, ListedContainer, ListedState, RuntimeError, StartError, Started,
     StopSignal, TaskId,
 };
 use crate::network::NetworkMember;
@@ -128,7 +128,7 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// The ids of the machine's GPUs that this runtime can give to tasks.
     fn usable_gpus(&self) -> BTreeSet<String> {
-        crate::gpus::found()
+        crate::machine::gpus::found()
     }
 
     /// Checks for faults of the machine that can exist while the runtime still responds.
@@ -181,7 +181,7 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// Whether the files of [`Resolved`](super::Resolved) that an ended container had are gone, as after a reboot.
-    fn has_lost_files(&self, _key: &Key) -> bool {
+    fn has_lost_files(&self, _key: &ContainerKey) -> bool {
         false
     }
 
@@ -251,12 +251,15 @@ pub trait Runtime: Send + Sync + 'static {
     }
 
     /// A container's details for the metadata endpoint.
-    fn details(&self, _key: &Key) -> impl Future<Output = Option<ContainerDetails>> + Send {
+    fn details(
+        &self,
+        _key: &ContainerKey,
+    ) -> impl Future<Output = Option<ContainerDetails>> + Send {
         ready(None)
     }
 
     /// A container's resource usage in the format of Docker's stats API.
-    fn stats(&self, _key: &Key) -> impl Future<Output = Option<serde_json::Value>> + Send {
+    fn stats(&self, _key: &ContainerKey) -> impl Future<Output = Option<serde_json::Value>> + Send {
         ready(None)
     }
 }

@@ -1,7 +1,7 @@
 //! The [`Runtime`] trait and its types. This crate implements the trait for Docker and for plain processes, and `choice` selects
 //! between them. A simulation passes its own implementation to [`run_in`](crate::run_in).
 //!
-//! A runtime stores a [`Tag`] with every container. A restarted agent rebuilds its view of the containers from those tags.
+//! A runtime stores a [`ContainerTag`] with every container. A restarted agent rebuilds its view of the containers from those tags.
 
 pub(crate) mod access;
 pub(crate) mod choice;
@@ -65,14 +65,14 @@ impl TryFrom<String> for TaskId {
 
 /// Uniquely identifies one container of one task.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Key {
+pub struct ContainerKey {
     /// The task.
     pub task: TaskId,
     /// The container's name in its task definition: letters, digits, `-` and `_`.
     pub container: String,
 }
 
-impl fmt::Display for Key {
+impl fmt::Display for ContainerKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}/{}", self.task, self.container)
     }
@@ -128,9 +128,9 @@ impl Exit {
 
 /// The metadata stored with each container. A restarted agent can manage the container from its tag alone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tag {
+pub struct ContainerTag {
     /// Which container of which task it is.
-    pub key: Key,
+    pub key: ContainerKey,
     /// ARN of the task.
     pub task_arn: String,
     /// ARN of the cluster the task runs in.
@@ -190,7 +190,7 @@ pub enum NetworkMode {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// The metadata to store with the container.
-    pub tag: Tag,
+    pub tag: ContainerTag,
     /// Name of the image.
     pub image: String,
     /// Overrides the image's entry point, unless empty.
@@ -332,7 +332,7 @@ impl ContainerSpec {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedContainer {
     /// The metadata stored with the container.
-    pub tag: Tag,
+    pub tag: ContainerTag,
     /// The runtime's id for the container.
     pub runtime_id: String,
     /// The container's state.

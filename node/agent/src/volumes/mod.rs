@@ -17,7 +17,7 @@ use tokio::task::JoinHandle;
 use tracing::info;
 
 use crate::config::Config;
-use crate::node_wire::Nodes;
+use crate::connection::transfers::Nodes;
 use crate::runtime::VolumeAccess;
 
 /// The heartbeat interval while a job uses this instance. It is short because each step of a move's downtime waits for two heartbeats.

@@ -14,8 +14,8 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status};
 
-use crate::connect::Wire;
-use crate::node_wire::Nodes;
+use crate::connection::channel::Wire;
+use crate::connection::transfers::Nodes;
 
 /// Timeout for one call. It allows for one pack file at about 75 kbit/s.
 const CALL_LIMIT: Duration = Duration::from_mins(30);

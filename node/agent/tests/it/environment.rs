@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_agent::runtime::{
-    ContainerSpec, Exit, Key, ListedContainer, ListedState, Runtime, RuntimeError, StartError,
-    Started, StopSignal,
+    ContainerKey, ContainerSpec, Exit, ListedContainer, ListedState, Runtime, RuntimeError,
+    StartError, Started, StopSignal,
 };
 use quorate_agent::{
     Addresses, AgentError, Clock, Connect, Environment, Host, Identity, IdentityStore, Wire, run_in,
@@ -32,7 +32,7 @@ const NOWHERE: &str = "nowhere";
 /// A fake machine, whose state survives agent restarts.
 #[derive(Clone, Debug, Default)]
 struct Machine {
-    containers: Arc<Mutex<BTreeMap<Key, ListedContainer>>>,
+    containers: Arc<Mutex<BTreeMap<ContainerKey, ListedContainer>>>,
     stored: Arc<Mutex<Option<Vec<u8>>>>,
     starts: Arc<Mutex<u32>>,
 }

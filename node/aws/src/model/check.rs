@@ -22,12 +22,12 @@ pub(super) enum Direction {
 #[derive(Debug)]
 pub(super) struct Fault {
     /// The path to the invalid value, innermost step first, because steps are added as the recursion returns.
-    path: Vec<Step>,
+    path: Vec<PathStep>,
     problem: Problem,
 }
 
 #[derive(Debug)]
-enum Step {
+enum PathStep {
     Member(String),
     Item(usize),
 }
@@ -68,7 +68,7 @@ impl Shapes {
                 }
                 items.iter().enumerate().try_for_each(|(index, item)| {
                     self.check(*member, item, direction)
-                        .map_err(|fault| fault.inside(Step::Item(index)))
+                        .map_err(|fault| fault.inside(PathStep::Item(index)))
                 })
             }
             Shape::Map { value: member } => {
@@ -77,7 +77,7 @@ impl Shapes {
                     .ok_or_else(|| Fault::wrong_type(value, "a Map"))?;
                 entries.iter().try_for_each(|(key, item)| {
                     self.check(*member, item, direction)
-                        .map_err(|fault| fault.inside(Step::Member(key.clone())))
+                        .map_err(|fault| fault.inside(PathStep::Member(key.clone())))
                 })
             }
             scalar => check_scalar(scalar, value),
@@ -99,7 +99,7 @@ impl Shapes {
             .as_object()
             .ok_or_else(|| Fault::wrong_type(value, "a Structure"))?;
         for (name, item) in given {
-            let inside = |fault: Fault| fault.inside(Step::Member(name.clone()));
+            let inside = |fault: Fault| fault.inside(PathStep::Member(name.clone()));
             match members.get(name) {
                 _ if item.is_null() && direction == Direction::Input => {}
                 Some(shape) => self.check(*shape, item, direction).map_err(inside)?,
@@ -112,7 +112,7 @@ impl Shapes {
             .iter()
             .find(|name| given.get(*name).is_none_or(is_blank))
         {
-            return Err(Fault::new(Problem::Missing).inside(Step::Member(name.clone())));
+            return Err(Fault::new(Problem::Missing).inside(PathStep::Member(name.clone())));
         }
         let set = given
             .iter()
@@ -226,7 +226,7 @@ impl Fault {
         })
     }
 
-    fn inside(mut self, step: Step) -> Self {
+    fn inside(mut self, step: PathStep) -> Self {
         self.path.push(step);
         self
     }
@@ -271,12 +271,12 @@ impl Fault {
             .rev()
             .fold(String::new(), |mut path, step| {
                 match step {
-                    Step::Member(name) if path.is_empty() => path.push_str(name),
-                    Step::Member(name) => {
+                    PathStep::Member(name) if path.is_empty() => path.push_str(name),
+                    PathStep::Member(name) => {
                         path.push('.');
                         path.push_str(name);
                     }
-                    Step::Item(index) => {
+                    PathStep::Item(index) => {
                         write!(path, "[{index}]").expect("writing to a String cannot fail");
                     }
                 }

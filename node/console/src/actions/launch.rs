@@ -39,7 +39,7 @@ pub(crate) fn any_service(cx: &Context) -> ecs::CreateService {
 }
 
 /// The fields that tasks and services share.
-pub(super) struct Launch {
+pub(super) struct LaunchFields {
     pub(super) definition: String,
     pub(super) fields: Markup,
     /// The subnets and security groups that were entered, or else those of the family's service.
@@ -49,7 +49,7 @@ pub(super) struct Launch {
     pub(super) token: String,
 }
 
-impl Launch {
+impl LaunchFields {
     /// Reads the shared fields. Returns `None` if no task definition exists.
     pub(super) async fn read(cx: &Context) -> Result<Option<Self>> {
         let names = match cx.param("definition") {
@@ -140,7 +140,7 @@ pub(super) fn needs_definition(cx: &Context, section: &'static str, title: &str)
 }
 
 pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
-    let Some(launch) = Launch::read(cx).await? else {
+    let Some(launch) = LaunchFields::read(cx).await? else {
         return Ok(needs_definition(cx, "services", "Create service"));
     };
     let (name, typed) = (value(cx, "name", ""), value(cx, "count", "1"));
@@ -195,7 +195,7 @@ pub(super) async fn create_service(cx: &Context) -> Result<Outcome> {
 }
 
 pub(super) async fn run_task(cx: &Context) -> Result<Outcome> {
-    let Some(launch) = Launch::read(cx).await? else {
+    let Some(launch) = LaunchFields::read(cx).await? else {
         return Ok(needs_definition(cx, "tasks", "Run task"));
     };
     let typed = value(cx, "count", "1");

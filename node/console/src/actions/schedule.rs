@@ -7,7 +7,7 @@ use quorate_presentation::schedule::name;
 
 use super::Outcome;
 use super::form::{Form, text_field, value};
-use super::launch::{Launch, needs_definition};
+use super::launch::{LaunchFields, needs_definition};
 use crate::api::Result;
 use crate::context::Context;
 use crate::pages::schedules::describe;
@@ -93,7 +93,7 @@ pub(crate) fn create_call() -> scheduler::CreateSchedule {
 }
 
 pub(super) async fn create(cx: &Context) -> Result<Outcome> {
-    let Some(launch) = Launch::read(cx).await? else {
+    let Some(launch) = LaunchFields::read(cx).await? else {
         return Ok(needs_definition(cx, "schedules", "Create schedule"));
     };
     let [name, cron, zone, role] = [

@@ -2,7 +2,7 @@
 
 use quorate_core::{Millis, State};
 use quorate_resources::autoscaling::{Activity, ActivityStatus, NotScaledReason};
-use quorate_services::autoscaling::targets::Target;
+use quorate_services::autoscaling::targets::ScalableTargetRow;
 use quorate_services::records::{Changes, Record};
 use quorate_services::request::derived_id;
 
@@ -21,7 +21,7 @@ fn part(number: u64) -> String {
 /// Records that the desired count changed from `from`, or that the maximum capacity prevented a change. The caller must write
 /// `target` to `changes`.
 pub(super) fn add(
-    target: &mut Record<Target>,
+    target: &mut Record<ScalableTargetRow>,
     from: u64,
     decision: &Decision,
     now: Millis,
@@ -61,7 +61,7 @@ pub(super) fn add(
 /// the caller must write `target` to `changes`.
 pub(super) fn add_stateful_refusal(
     state: &State,
-    target: &mut Record<Target>,
+    target: &mut Record<ScalableTargetRow>,
     now: Millis,
     changes: &mut Changes,
 ) -> Option<()> {
@@ -76,7 +76,7 @@ pub(super) fn add_stateful_refusal(
 }
 
 /// Takes the target's next activity number, and returns a failed activity with that number.
-fn next(target: &mut Record<Target>, cause: &str, now: Millis) -> Activity {
+fn next(target: &mut Record<ScalableTargetRow>, cause: &str, now: Millis) -> Activity {
     target.data.activities += 1;
     let number = target.data.activities;
     Activity {
@@ -93,7 +93,7 @@ fn next(target: &mut Record<Target>, cause: &str, now: Millis) -> Activity {
 }
 
 /// Stores the target's newest activity, and deletes the activity that is no longer retained.
-fn store(target: &Record<Target>, activity: &Activity, changes: &mut Changes) {
+fn store(target: &Record<ScalableTargetRow>, activity: &Activity, changes: &mut Changes) {
     let number = target.data.activities;
     changes.put_part(target, &part(number), activity);
     if number > KEPT {
@@ -104,7 +104,7 @@ fn store(target: &Record<Target>, activity: &Activity, changes: &mut Changes) {
 /// Ends the activity that is in progress. Returns whether there was one.
 pub(super) fn close(
     state: &State,
-    target: &mut Record<Target>,
+    target: &mut Record<ScalableTargetRow>,
     is_fulfilled: bool,
     now: Millis,
     changes: &mut Changes,

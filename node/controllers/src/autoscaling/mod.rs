@@ -19,12 +19,12 @@ use self::decide::{Decision, Situation, decide};
 use self::signals::Signal;
 use quorate_bugs::{Bug, is_seeded};
 use quorate_services::Context;
-use quorate_services::autoscaling::targets::{Target, service_of, tasks_max};
+use quorate_services::autoscaling::targets::{ScalableTargetRow, service_of, tasks_max};
 use quorate_services::cloudwatch::metric::Samples;
 use quorate_services::records::{Changes, Record};
 
 use crate::turns::{self, Turns};
-use crate::{ClockTrust, Controller, Observations, Query, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Query, Wake};
 
 const EVERY_MS: u64 = 3000;
 
@@ -60,9 +60,14 @@ impl Controller for Autoscaling {
         }
     }
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let Some(mut evaluation) = self.evaluation.take() else {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         };
         if is_seeded(Bug::ScalingRepeated) && !std::mem::replace(&mut self.has_run, true) {
             evaluation
@@ -70,13 +75,13 @@ impl Controller for Autoscaling {
                 .iter_mut()
                 .for_each(|(target, _)| target.data.memory.scaled.clear());
         }
-        Step::periodic(evaluation.decide(cx.state, observed.series), EVERY_MS)
+        ControllerStep::periodic(evaluation.decide(cx.state, observed.series), EVERY_MS)
     }
 }
 
 /// All scalable targets of one state, each with the policies that may act.
 pub struct Evaluation {
-    targets: Vec<(Record<Target>, Vec<Signal>)>,
+    targets: Vec<(Record<ScalableTargetRow>, Vec<Signal>)>,
     now: Millis,
     wall: Millis,
 }
@@ -85,7 +90,7 @@ impl Evaluation {
     /// `None` if there is no target. Metrics have the cluster's time `now`, and scheduled actions follow `wall`.
     #[must_use]
     pub fn of(state: &State, now: Millis, wall: Millis) -> Option<Self> {
-        let targets: Vec<Record<Target>> = Record::list(state, "").collect();
+        let targets: Vec<Record<ScalableTargetRow>> = Record::list(state, "").collect();
         targets.first()?;
         let has_steps = targets
             .iter()
@@ -147,7 +152,7 @@ impl Evaluation {
 
 fn scale(
     state: &State,
-    mut target: Record<Target>,
+    mut target: Record<ScalableTargetRow>,
     signals: &[(Vec<Samples>, Signal)],
     (now, wall): (Millis, Millis),
 ) -> Option<Command> {
@@ -194,7 +199,7 @@ fn scale(
 /// `starts` are the times at which the service's running tasks started.
 fn decision(
     state: &State,
-    target: &mut Target,
+    target: &mut ScalableTargetRow,
     service: &Service,
     starts: &[Millis],
     signals: &[(Vec<Samples>, Signal)],
@@ -265,7 +270,7 @@ fn set_desired(service: &Service, desired: u64) -> Command {
 }
 
 /// Sets the bounds of the actions that are due, in the order of their times. Returns whether any was due.
-fn apply_due_actions(target: &mut Target, now: Millis) -> bool {
+fn apply_due_actions(target: &mut ScalableTargetRow, now: Millis) -> bool {
     let actions = target.actions.iter_mut();
     let mut due: Vec<_> = actions
         .filter_map(|(name, action)| {

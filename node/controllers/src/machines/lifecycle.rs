@@ -15,7 +15,7 @@ use quorate_core::state::{Instance, InstanceStatus};
 use quorate_core::{Command, Millis, State};
 use quorate_services::Context;
 use quorate_services::fleet::roll::Roll;
-use quorate_services::fleet::scaling::{Machine, Status};
+use quorate_services::fleet::scaling::{MachineStatus, ScaledMachine};
 use quorate_services::records::Record;
 use quorate_services::security::tokens;
 use serde_json::{Value, json};
@@ -49,7 +49,7 @@ pub(super) fn create(
     policy: &Policy,
     step: &mut FleetChange,
 ) {
-    let machine = Machine {
+    let machine = ScaledMachine {
         provider: provider.cloned(),
         cluster: step.cluster.clone(),
         group: policy.group.clone(),
@@ -64,7 +64,7 @@ pub(super) fn create(
             &mut step.changes,
         ),
         instance: None,
-        status: Status::Creating,
+        status: MachineStatus::Creating,
         created_at: cx.now,
         since: cx.now,
         failures: 0,
@@ -81,8 +81,8 @@ pub(super) fn create(
     ));
 }
 
-pub(super) fn drain(cx: &Context<'_>, machine: &mut Record<Machine>, step: &mut FleetChange) {
-    machine.data.enter(Status::Draining, cx.now);
+pub(super) fn drain(cx: &Context<'_>, machine: &mut Record<ScaledMachine>, step: &mut FleetChange) {
+    machine.data.enter(MachineStatus::Draining, cx.now);
     machine
         .data
         .instance
@@ -92,8 +92,8 @@ pub(super) fn drain(cx: &Context<'_>, machine: &mut Record<Machine>, step: &mut 
 }
 
 /// Starts to destroy a machine. Its token and its key are revoked, so that it cannot rejoin.
-fn destroy(cx: &Context<'_>, machine: &mut Machine, step: &mut FleetChange) {
-    machine.enter(Status::Destroying, cx.now);
+fn destroy(cx: &Context<'_>, machine: &mut ScaledMachine, step: &mut FleetChange) {
+    machine.enter(MachineStatus::Destroying, cx.now);
     tokens::revoke_if_kept(cx.state, &machine.token, &mut step.changes);
     step.commands.extend(
         machine
@@ -108,19 +108,22 @@ fn destroy(cx: &Context<'_>, machine: &mut Machine, step: &mut FleetChange) {
 /// Moves a machine to its next status if that is due, and returns whether it did.
 pub(super) fn advance(
     cx: &Context<'_>,
-    record: &mut Record<Machine>,
+    record: &mut Record<ScaledMachine>,
     policy: &Policy,
     step: &mut FleetChange,
 ) -> bool {
     let (machine, limit_ms) = (&mut record.data, policy.limits.join_timeout_ms);
-    let is_new = matches!(machine.status, Status::Creating | Status::Joining);
+    let is_new = matches!(
+        machine.status,
+        MachineStatus::Creating | MachineStatus::Joining
+    );
     if is_new {
         machine.instance = tokens::used_by(cx.state, &machine.token);
     }
     let name = machine.name();
     match (machine.status, machine.instance(cx.state)) {
         (_, Some(instance)) if is_new => {
-            machine.enter(Status::Running, cx.now);
+            machine.enter(MachineStatus::Running, cx.now);
             step.commands.push(Command::PutAttributes {
                 attributes: vec![mark(machine, instance)],
             });
@@ -139,8 +142,8 @@ pub(super) fn advance(
             );
             destroy(cx, machine, step);
         }
-        (Status::Running | Status::Draining, None) => destroy(cx, machine, step),
-        (Status::Running, Some(instance))
+        (MachineStatus::Running | MachineStatus::Draining, None) => destroy(cx, machine, step),
+        (MachineStatus::Running, Some(instance))
             if policy.may_replace && is_lost(cx, instance, limit_ms) =>
         {
             step.emit(
@@ -152,14 +155,14 @@ pub(super) fn advance(
             );
             destroy(cx, machine, step);
         }
-        (Status::Draining, Some(instance)) if instance.status == InstanceStatus::Active => {
-            machine.enter(Status::Running, cx.now);
+        (MachineStatus::Draining, Some(instance)) if instance.status == InstanceStatus::Active => {
+            machine.enter(MachineStatus::Running, cx.now);
         }
-        (Status::Draining, Some(instance)) if instance.has_volume_data() => {
+        (MachineStatus::Draining, Some(instance)) if instance.has_volume_data() => {
             step.set_draining(instance.id, false);
-            machine.enter(Status::Running, cx.now);
+            machine.enter(MachineStatus::Running, cx.now);
         }
-        (Status::Draining, Some(instance)) => {
+        (MachineStatus::Draining, Some(instance)) => {
             let may_stop_tasks = !policy.protects
                 && (!policy.drains || cx.now.since_ms(machine.since) > DRAIN_MAX_MS);
             if cx.state.live_task_count(&instance.id) > 0
@@ -177,7 +180,7 @@ pub(super) fn advance(
 }
 
 /// The attribute that puts a machine's instance into its capacity provider or its Auto Scaling group.
-fn mark(machine: &Machine, instance: &Instance) -> InstanceAttribute {
+fn mark(machine: &ScaledMachine, instance: &Instance) -> InstanceAttribute {
     let (name, value) = match &machine.provider {
         Some(provider) => (PROVIDER, provider.to_string()),
         None => (quorate_core::placement::GROUP, machine.group.clone()),
@@ -210,14 +213,17 @@ fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
 }
 
 /// The call that is due for a machine.
-pub(super) fn call(cx: &Context<'_>, record: &Record<Machine>) -> Option<ProviderCall> {
+pub(super) fn call(cx: &Context<'_>, record: &Record<ScaledMachine>) -> Option<ProviderCall> {
     let machine = &record.data;
-    if !matches!(machine.status, Status::Creating | Status::Destroying) || machine.retry_at > cx.now
+    if !matches!(
+        machine.status,
+        MachineStatus::Creating | MachineStatus::Destroying
+    ) || machine.retry_at > cx.now
     {
         return None;
     }
     let mut request = json!({"action": "destroy", "machine": machine.name(), "group": machine.group, "cluster": machine.cluster});
-    if machine.status == Status::Creating {
+    if machine.status == MachineStatus::Creating {
         (request["action"], request["token"]) = (
             "create".into(),
             tokens::text(cx, &machine.token).ok()?.into(),
@@ -239,18 +245,18 @@ pub fn finish_call(
     now: Millis,
 ) -> Option<Command> {
     let (status, failure) = match call.request["action"] == "create" {
-        true => (Status::Creating, "MACHINE_CREATE_FAILED"),
-        false => (Status::Destroying, "MACHINE_DESTROY_FAILED"),
+        true => (MachineStatus::Creating, "MACHINE_CREATE_FAILED"),
+        false => (MachineStatus::Destroying, "MACHINE_DESTROY_FAILED"),
     };
-    let mut record =
-        Record::<Machine>::get(state, &call.key).filter(|record| record.data.status == status)?;
+    let mut record = Record::<ScaledMachine>::get(state, &call.key)
+        .filter(|record| record.data.status == status)?;
     let machine = &mut record.data;
     let (name, mut step) = (
         machine.name(),
         FleetChange::new(&machine.cluster, machine.provider.as_ref()),
     );
     match result {
-        Ok(()) if status == Status::Creating => machine.enter(Status::Joining, now),
+        Ok(()) if status == MachineStatus::Creating => machine.enter(MachineStatus::Joining, now),
         Ok(()) => {
             step.changes.delete(&record);
             step.emit("MACHINE_DESTROYED", format!("machine {name} is destroyed"));

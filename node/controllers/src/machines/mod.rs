@@ -10,14 +10,16 @@ use quorate_core::state::ProviderStatus;
 use quorate_core::{IdGenerator, State};
 use quorate_services::Context;
 use quorate_services::auto_scaling::Group;
-use quorate_services::fleet::scaling::{Machine, Scaled, Scaling, Status, forget_group, settings};
+use quorate_services::fleet::scaling::{
+    MachineStatus, Scaled, ScaledMachine, Scaling, forget_group, settings,
+};
 use quorate_services::records::Record;
 
 use self::lifecycle::backoff_ms;
 pub use self::lifecycle::{ProviderCall, finish_call};
 use self::size::{Capacity, scale};
 use crate::fleet_change::FleetChange;
-use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Finished, Observations, OutsideCall, Wake};
 
 /// The maximum number of machines that one command changes, which keeps the command small.
 const CHANGES_MAX: usize = 100;
@@ -33,7 +35,12 @@ impl Controller for Machines {
     const RUNS_ON_STANDBY: bool = false;
     const CALLS_MAX: usize = 16;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         if !observed.finished.is_empty() {
             let results = observed
                 .finished
@@ -44,18 +51,18 @@ impl Controller for Machines {
                     }
                     _ => None,
                 });
-            return Step::periodic(results.collect(), 0);
+            return ControllerStep::periodic(results.collect(), 0);
         }
         let (cx, mut step) = (
             Context {
                 now: cx.wall,
                 ..*cx
             },
-            Step::waiting_for(Wake::Always),
+            ControllerStep::waiting_for(Wake::Always),
         );
         // Groups that share an entry also share its `max`, so each group gets only what the earlier groups have left.
         let mut rooms = BTreeMap::from_iter(self.0.iter().map(|(key, limits)| (key, limits.max)));
-        for machine in Record::<Machine>::list(cx.state, "") {
+        for machine in Record::<ScaledMachine>::list(cx.state, "") {
             if let Some(room) =
                 setting_of(&self.0, &machine.data.group).and_then(|(key, _)| rooms.get_mut(key))
             {
@@ -182,7 +189,7 @@ fn reconcile(
     cx: &Context<'_>,
     scaled: &Scaled<'_>,
     policy: Option<Policy>,
-    decisions: &mut Step,
+    decisions: &mut ControllerStep,
 ) -> usize {
     let mut machines = scaled.machines(cx.state);
     if let Some(group) = scaled
@@ -216,7 +223,7 @@ fn reconcile(
                 machines
                     .iter()
                     .filter_map(|machine| lifecycle::call(cx, machine))
-                    .map(Call::Provider),
+                    .map(OutsideCall::Provider),
             );
             let is_deleted = scaled
                 .provider
@@ -248,7 +255,7 @@ fn reconcile(
     let created = step
         .changes
         .created()
-        .filter(|it| it.kind == <Machine as quorate_services::records::Resource>::KIND)
+        .filter(|it| it.kind == <ScaledMachine as quorate_services::records::Resource>::KIND)
         .count();
     if has_changed || *scaling != before {
         step.changes.put(&record);
@@ -267,14 +274,14 @@ fn store_desired(scaled: &Scaled<'_>, desired: usize, step: &mut FleetChange) ->
 }
 
 /// The problem of a group that `scaling-groups` lacks. An Auto Scaling group that is only a record has none.
-fn unconfigured(scaled: &Scaled<'_>, machines: &[Record<Machine>]) -> Option<String> {
+fn unconfigured(scaled: &Scaled<'_>, machines: &[Record<ScaledMachine>]) -> Option<String> {
     (scaled.group.is_none() || scaled.follows_tasks() || !machines.is_empty()).then(|| format!(
 "managed scaling is not applied: the leader's setting scaling-groups has no group {}. Add the group to scaling-groups in node.toml on every node, and restart the nodes one at a time", scaled.name
 ))
 }
 
-fn is_settled(state: &State, machine: &Machine) -> bool {
-    machine.status == Status::Running
+fn is_settled(state: &State, machine: &ScaledMachine) -> bool {
+    machine.status == MachineStatus::Running
         && machine
             .instance(state)
             .is_some_and(|one| one.connected && one.runtime_outage.is_none())
@@ -284,18 +291,21 @@ fn is_settled(state: &State, machine: &Machine) -> bool {
 fn advance_machines(
     scaling: &mut Scaling,
     cx: &Context<'_>,
-    machines: &mut [Record<Machine>],
+    machines: &mut [Record<ScaledMachine>],
     policy: &Policy,
     step: &mut FleetChange,
 ) -> bool {
     let mut changed = 0;
     for machine in machines {
-        let was_new = matches!(machine.data.status, Status::Creating | Status::Joining);
+        let was_new = matches!(
+            machine.data.status,
+            MachineStatus::Creating | MachineStatus::Joining
+        );
         if changed == CHANGES_MAX || !lifecycle::advance(cx, machine, policy, step) {
             continue;
         }
         changed += 1;
-        if was_new && machine.data.status == Status::Running {
+        if was_new && machine.data.status == MachineStatus::Running {
             (scaling.failures, scaling.paused_until) = (0, Some(cx.now.plus_ms(policy.warmup_ms)));
         } else if was_new {
             scaling.failures = scaling.failures.saturating_add(1);

@@ -10,7 +10,7 @@ use quorate_core::state::{
     ClusterStatus, Instance, InstanceStatus, ProviderStatus, Task, WaitingTask,
 };
 use quorate_services::Context;
-use quorate_services::fleet::scaling::{Machine, Scaled, Scaling, Status};
+use quorate_services::fleet::scaling::{MachineStatus, Scaled, ScaledMachine, Scaling};
 use quorate_services::records::Record;
 
 use super::demand::{Demand, machines_needed};
@@ -117,18 +117,18 @@ pub(super) fn scale(
     scaling: &mut Scaling,
     cx: &Context<'_>,
     pool: &Capacity<'_>,
-    machines: &mut [Record<Machine>],
+    machines: &mut [Record<ScaledMachine>],
     policy: &Policy,
     step: &mut FleetChange,
 ) -> bool {
-    let count = |wanted: &[Status]| {
+    let count = |wanted: &[MachineStatus]| {
         machines
             .iter()
             .filter(|one| wanted.contains(&one.data.status))
             .count()
     };
-    let starting = count(&[Status::Creating, Status::Joining]);
-    let running = count(&[Status::Running]);
+    let starting = count(&[MachineStatus::Creating, MachineStatus::Joining]);
+    let running = count(&[MachineStatus::Running]);
     let GroupLimits { min, max, .. } = policy.limits;
     let needed = ((pool.busy + pool.needed) * 100)
         .div_ceil(policy.target_percent)
@@ -234,7 +234,7 @@ fn scale_in(
     scaling: &mut Scaling,
     cx: &Context<'_>,
     pool: &Capacity<'_>,
-    machines: &mut [Record<Machine>],
+    machines: &mut [Record<ScaledMachine>],
     running: usize,
     policy: &Policy,
     step: &mut FleetChange,
@@ -245,7 +245,7 @@ fn scale_in(
     let strays = machines
         .iter()
         .filter(|one| {
-            one.data.status == Status::Running && Some(&one.data.cluster) != home.as_ref()
+            one.data.status == MachineStatus::Running && Some(&one.data.cluster) != home.as_ref()
         })
         .count();
     let excess = running.saturating_sub(max).max(strays);
@@ -304,7 +304,7 @@ fn scale_in(
 /// only `spare` machines are drained, and an instance that someone else has drained is kept.
 fn remove(
     cx: &Context<'_>,
-    machines: &mut [Record<Machine>],
+    machines: &mut [Record<ScaledMachine>],
     home: Option<&ClusterName>,
     [count, spare, forced]: [usize; 3],
     step: &mut FleetChange,
@@ -312,7 +312,7 @@ fn remove(
     let mut candidates = Vec::new();
     for machine in machines
         .iter_mut()
-        .filter(|one| one.data.status == Status::Running)
+        .filter(|one| one.data.status == MachineStatus::Running)
     {
         let is_home = Some(&machine.data.cluster) == home;
         let may_go = |one: &&Instance| {

@@ -7,7 +7,7 @@ use quorate_core::state::{ServiceStatus, StopCode, TaskStatus};
 use quorate_core::{Command, IdGenerator, explain};
 
 use super::{Attempt, Change, calls};
-use quorate_services::automation::runs::{self, Run, RunningTask, Status};
+use quorate_services::automation::runs::{self, Run, RunStatus, RunningTask};
 use quorate_services::automation::target::{Invocation, OverlapPolicy, TargetKind};
 use quorate_services::records::Record;
 use quorate_services::{Context, Intent};
@@ -43,11 +43,11 @@ pub(super) fn advance(cx: &Context<'_>, mut run: Record<Run>, step: &mut Change<
                 "it reached its time limit of {} s",
                 run.data.time_limit_ms.unwrap_or(0) / 1000
             );
-            stop(cx, &mut run, Status::TimedOut, reason, step);
+            stop(cx, &mut run, RunStatus::TimedOut, reason, step);
         }
         Some(_) if run.data.attempts > 0 && cx.now >= run.data.deadline => {
             let reason = format!("its deadline passed: {}", run.data.reason);
-            Run::finish(&mut run, cx.now, Status::Failed, reason);
+            Run::finish(&mut run, cx.now, RunStatus::Failed, reason);
         }
         Some(invocation) if TargetKind::of(&invocation.target) == TargetKind::ApiDestination => {
             calls::begin(cx, &mut run, &invocation, step);
@@ -89,20 +89,20 @@ fn resolve_overlap(
         Run::finish(
             run,
             cx.now,
-            Status::Skipped,
+            RunStatus::Skipped,
             format!("run {} had not ended", runs::split_id(other.id()).1),
         );
         return false;
     }
     for mut other in earlier
         .into_iter()
-        .filter(|other| other.data.verdict != Some(Status::Replaced))
+        .filter(|other| other.data.verdict != Some(RunStatus::Replaced))
     {
         let reason = format!("run {number} replaced it");
-        if other.data.status == Status::Pending {
-            Run::finish(&mut other, cx.now, Status::Replaced, reason);
+        if other.data.status == RunStatus::Pending {
+            Run::finish(&mut other, cx.now, RunStatus::Replaced, reason);
         } else {
-            stop(cx, &mut other, Status::Replaced, reason, step);
+            stop(cx, &mut other, RunStatus::Replaced, reason, step);
         }
         step.changes.put(&other);
     }
@@ -133,7 +133,7 @@ fn start(cx: &Context<'_>, run: &mut Record<Run>, invocation: &Invocation, step:
                 ));
             }
             (run.data.status, run.data.started_at, run.data.invocation) =
-                (Status::Running, Some(cx.now), None);
+                (RunStatus::Running, Some(cx.now), None);
             let has_retries = run.data.restarts.unwrap_or(0) < invocation.policies().retries;
             run.data.on_failure = has_retries.then(|| invocation.clone());
             run.data.reason.clear();
@@ -276,7 +276,7 @@ fn place(
 fn stop(
     cx: &Context<'_>,
     run: &mut Record<Run>,
-    verdict: Status,
+    verdict: RunStatus,
     reason: String,
     step: &mut Change<'_>,
 ) {

@@ -8,9 +8,9 @@ use quorate_core::{Command, Millis, State};
 use super::{Change, attempt};
 use quorate_services::Context;
 use quorate_services::access::{self, Need};
-use quorate_services::automation::runs::{Run, Status};
+use quorate_services::automation::runs::{Run, RunStatus};
 use quorate_services::automation::target::Invocation;
-use quorate_services::events::destinations::{self, Destination};
+use quorate_services::events::destinations::{self, ApiDestinationRow};
 use quorate_services::records::{Changes, Record};
 
 const PAUSE_MAX_S: u64 = 300;
@@ -62,7 +62,7 @@ pub(super) fn begin(
 fn prepare(
     cx: &Context<'_>,
     invocation: &Invocation,
-) -> Result<(Record<Destination>, http::Request<Bytes>), Exception> {
+) -> Result<(Record<ApiDestinationRow>, http::Request<Bytes>), Exception> {
     let (arn, caller) = (&invocation.target.arn, invocation.assume_role(cx)?);
     check_invocation(
         &Context {
@@ -107,12 +107,12 @@ pub fn finish_call(
         format!("the endpoint answered {status}")
     });
     match result {
-        Ok(200..300) => Run::finish(&mut run, now, Status::Succeeded, reason),
+        Ok(200..300) => Run::finish(&mut run, now, RunStatus::Succeeded, reason),
         Ok(401 | 407 | 409 | 429 | 500..) | Err(_) => {
             run.data.failures += 1;
             Run::retry(&mut run, now, retries_max, PAUSE_MAX_S, reason);
         }
-        Ok(_) => Run::finish(&mut run, now, Status::Failed, reason),
+        Ok(_) => Run::finish(&mut run, now, RunStatus::Failed, reason),
     }
     let mut changes = Changes::default();
     changes.put(&run);

@@ -30,7 +30,7 @@ use quorate_services::records::{Changes, Record, Unparsed};
 use quorate_services::scheduler::schedules::Schedule;
 
 pub use self::calls::{HttpCall, finish_call};
-use crate::{Call, ClockTrust, Controller, Finished, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Finished, Observations, OutsideCall, Wake};
 
 /// The maximum number of rows that one pass processes.
 const STEPS_MAX: usize = 64;
@@ -85,7 +85,7 @@ impl Controller for Schedules {
         cx: &Context<'_>,
         observed: Observations,
         mint: &mut IdGenerator,
-    ) -> Step {
+    ) -> ControllerStep {
         let results = observed
             .finished
             .iter()
@@ -95,7 +95,7 @@ impl Controller for Schedules {
             });
         let results: Vec<Command> = results.collect();
         if !results.is_empty() {
-            return Step::periodic(results, 0);
+            return ControllerStep::periodic(results, 0);
         }
         let step = act_on_due(
             &Context {
@@ -116,7 +116,7 @@ impl Controller for Schedules {
                 Self::GATHER_MS
             }
         });
-        Step {
+        ControllerStep {
             again_after_ms: if step.commands.is_empty() {
                 pause_ms
             } else {
@@ -150,9 +150,13 @@ pub fn has_work(state: &State, now: Millis) -> bool {
 
 /// Processes the rows that are due at `cx.now`. Each command is decided on a copy of the state that includes the earlier
 /// commands. Long overdue rows are skipped unless `is_clock_trusted` is set.
-pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerator) -> Step {
+pub fn act_on_due(
+    cx: &Context<'_>,
+    is_clock_trusted: bool,
+    mint: &mut IdGenerator,
+) -> ControllerStep {
     if !has_work(cx.state, cx.now) {
-        return Step::default();
+        return ControllerStep::default();
     }
     let from = if is_clock_trusted {
         Millis(0)
@@ -160,8 +164,11 @@ pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerat
         cx.now.minus_ms(LATE_MS)
     };
     // Use a separate permission cache. The node's cache is keyed by revision, and this copy's revisions may never be committed.
-    let (mut view, rights, mut decisions) =
-        (cx.state.clone(), RightsCache::default(), Step::default());
+    let (mut view, rights, mut decisions) = (
+        cx.state.clone(),
+        RightsCache::default(),
+        ControllerStep::default(),
+    );
     for _ in 0..STEPS_MAX {
         let Some(row) = outcome::ended(&view).chain(due(&view, from, cx.now)).next() else {
             break;
@@ -191,7 +198,7 @@ pub fn act_on_due(cx: &Context<'_>, is_clock_trusted: bool, mint: &mut IdGenerat
         );
         let row = row.clone();
         if acted.is_some() && try_on(&mut view, &command, cx.now, mint) {
-            decisions.calls.extend(call.map(Call::Http));
+            decisions.calls.extend(call.map(OutsideCall::Http));
             decisions.attempts.extend(attempts);
         } else {
             // Postpone the row. Otherwise it would remain the first due row and block all others.

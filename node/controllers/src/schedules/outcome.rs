@@ -6,7 +6,7 @@ use quorate_core::state::{Container, StopCode, Task};
 use quorate_core::table::Row;
 
 use quorate_services::Context;
-use quorate_services::automation::runs::{Run, RunningTask, Status};
+use quorate_services::automation::runs::{Run, RunStatus, RunningTask};
 use quorate_services::records::{Changes, Record, Resource};
 
 /// The [`RunningTask`] rows whose task has stopped or is no longer in the state.
@@ -38,18 +38,18 @@ pub(super) fn record(cx: &Context<'_>, ended: &Record<RunningTask>, changes: &mu
         run.data.exit_code = code;
     }
     if code != Some(0) && run.data.verdict.is_none() {
-        run.data.verdict = Some(Status::Failed);
+        run.data.verdict = Some(RunStatus::Failed);
         run.data.explain(reason);
     }
     if run.data.stopped >= run.data.tasks.len() {
         let (status, reason) = (
-            run.data.verdict.unwrap_or(Status::Succeeded),
+            run.data.verdict.unwrap_or(RunStatus::Succeeded),
             run.data.reason.clone(),
         );
         // A task that a person has stopped stays stopped.
         let was_stopped = task.is_some_and(|it| it.stop_code == Some(StopCode::UserInitiated));
         match run.data.on_failure.take() {
-            Some(invocation) if status == Status::Failed && !was_stopped => {
+            Some(invocation) if status == RunStatus::Failed && !was_stopped => {
                 Run::restart(&mut run, cx.now, invocation);
             }
             _ => Run::finish(&mut run, cx.now, status, reason),

@@ -1,7 +1,7 @@
 //! Handles scheduled runs that complete within a single command: publishing to a topic, and updating a service. This module does no I/O.
 
 use quorate_aws::exception::Exception;
-use quorate_services::automation::runs::{Run, Status};
+use quorate_services::automation::runs::{Run, RunStatus};
 use quorate_services::automation::target::{Invocation, TargetKind};
 use quorate_services::automation::universal;
 use quorate_services::records::Record;
@@ -24,7 +24,7 @@ pub(super) fn make(
     match result {
         Ok(what) => {
             run.data.started_at = Some(cx.now);
-            Run::finish(run, cx.now, Status::Succeeded, what);
+            Run::finish(run, cx.now, RunStatus::Succeeded, what);
             step.attempts.push(Attempt::of(invocation, None));
         }
         Err(error) => attempt::refuse(cx, run, invocation, &error, step),

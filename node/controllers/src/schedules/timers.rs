@@ -3,7 +3,7 @@
 use quorate_bugs::{Bug, is_seeded};
 use quorate_core::restoration::Restoration;
 use quorate_services::Context;
-use quorate_services::automation::runs::{Run, RunHistory, Status};
+use quorate_services::automation::runs::{Run, RunHistory, RunStatus};
 use quorate_services::automation::target::{Invocation, MissedPolicy};
 use quorate_services::automation::timer::{self, Due};
 use quorate_services::events::rules::{self, Rule};
@@ -94,7 +94,7 @@ fn occur(
         Run::finish(
             &mut run,
             cx.now,
-            Status::Missed,
+            RunStatus::Missed,
             format!("occurrences that passed while the cluster could not run them: {missed}{more}"),
         );
         step.changes.put(&run);
@@ -103,7 +103,7 @@ fn occur(
         return;
     }
     let run = history.add(cx.now, due.last, invocation, &mut step.changes);
-    if at_once && run.data.status == Status::Pending {
+    if at_once && run.data.status == RunStatus::Pending {
         attempt::advance(cx, run, step);
     } else {
         step.changes.put(&run);

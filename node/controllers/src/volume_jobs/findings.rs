@@ -2,12 +2,12 @@
 
 use quorate_core::Millis;
 use quorate_services::records::Record;
-use quorate_services::volumes::rows::{Job, Phase, Step, Volume};
+use quorate_services::volumes::rows::{AgentStep, Job, JobPhase, Volume};
 
 const DAMAGE: &str = "some of its data is missing or damaged";
 
 /// Marks backups as damaged or intact. `rows` are in the order of the job's volumes.
-pub(crate) fn record(job: &mut Job, step: &Step, rows: &mut [Record<Volume>], now: Millis) {
+pub(crate) fn record(job: &mut Job, step: &AgentStep, rows: &mut [Record<Volume>], now: Millis) {
     for (row, found) in rows.iter_mut().zip(&step.findings) {
         for backup in &mut row.data.backups {
             if found.damaged.contains(&backup.id) {
@@ -22,7 +22,7 @@ pub(crate) fn record(job: &mut Job, step: &Step, rows: &mut [Record<Volume>], no
     let Some(result) = step
         .result
         .as_ref()
-        .filter(|_| job.phase() == Some(Phase::Verifying))
+        .filter(|_| job.phase() == Some(JobPhase::Verifying))
     else {
         return;
     };

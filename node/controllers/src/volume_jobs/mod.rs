@@ -24,10 +24,10 @@ use quorate_core::{Command, IdGenerator};
 use quorate_services::Context;
 use quorate_services::records::{Changes, Record};
 use quorate_services::volumes::pulls;
-use quorate_services::volumes::rows::{self, Job, JobVolume, Phase, Saved, Volume};
+use quorate_services::volumes::rows::{self, Job, JobPhase, JobVolume, Saved, Volume};
 
 use self::progress::Progress;
-use crate::{ClockTrust, Controller, Observations, Step, Wake};
+use crate::{ClockTrust, Controller, ControllerStep, Observations, Wake};
 
 /// The controller that advances volume jobs.
 pub struct VolumeJobs;
@@ -38,10 +38,15 @@ impl Controller for VolumeJobs {
     const CLOCK: ClockTrust = ClockTrust::Jumped;
     const GATHER_MS: u64 = 100;
 
-    fn reconcile(&mut self, cx: &Context<'_>, observed: Observations, _: &mut IdGenerator) -> Step {
+    fn reconcile(
+        &mut self,
+        cx: &Context<'_>,
+        observed: Observations,
+        _: &mut IdGenerator,
+    ) -> ControllerStep {
         let jobs = Vec::from_iter(Record::<Job>::list(cx.state, ""));
         if jobs.is_empty() {
-            return Step::waiting_for(Wake::Table);
+            return ControllerStep::waiting_for(Wake::Table);
         }
         let pass = |record: Record<Job>| {
             VolumeJobPass {
@@ -55,7 +60,7 @@ impl Controller for VolumeJobs {
             }
             .advance()
         };
-        Step::periodic(jobs.into_iter().filter_map(pass).collect(), Self::GATHER_MS)
+        ControllerStep::periodic(jobs.into_iter().filter_map(pass).collect(), Self::GATHER_MS)
     }
 }
 
@@ -78,7 +83,7 @@ impl<'a> VolumeJobPass<'a> {
         let phase = self.job.phase()?;
         match self.progress(phase).unwrap_or_else(Progress::Failed) {
             Progress::Waiting => {
-                let has_ordered_pulls = phase == Phase::Pending
+                let has_ordered_pulls = phase == JobPhase::Pending
                     && pulls::announce(self.cx.state, &self.record, &mut self.changes);
                 if !has_ordered_pulls && self.commands.is_empty() {
                     return None;
@@ -93,13 +98,13 @@ impl<'a> VolumeJobPass<'a> {
     }
 
     /// Records the result of a phase, and enters the next phase. Returns `None` if the row of a volume cannot be read.
-    fn end_phase(&mut self, phase: Phase, result: Result<Vec<Saved>, String>) -> Option<()> {
+    fn end_phase(&mut self, phase: JobPhase, result: Result<Vec<Saved>, String>) -> Option<()> {
         let state = self.cx.state;
         for volume in &self.job.volumes {
             let row = Volume::record(state, &self.job.cluster, &volume.name).ok()?;
             self.volumes.push(row);
         }
-        let step = rows::Step::of(state, &self.record)
+        let step = rows::AgentStep::of(state, &self.record)
             .map(|row| row.data)
             .unwrap_or_default();
         findings::record(&mut self.job, &step, &mut self.volumes, self.cx.wall);

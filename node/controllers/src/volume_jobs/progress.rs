@@ -3,7 +3,7 @@
 use quorate_core::Command;
 use quorate_core::ids::InstanceId;
 use quorate_core::state::{DesiredStatus, Instance, InstanceStatus, StopCode, TaskStatus};
-use quorate_services::volumes::rows::{self, JobKind, Phase, Saved};
+use quorate_services::volumes::rows::{self, JobKind, JobPhase, Saved};
 use quorate_services::volumes::users::Users;
 use quorate_services::volumes::{pulls, replicas};
 
@@ -31,13 +31,13 @@ pub(super) enum Progress {
 
 impl VolumeJobPass<'_> {
     /// The progress of `phase`. An error is a condition that fails the job in any phase.
-    pub(super) fn progress(&mut self, phase: Phase) -> Result<Progress, String> {
+    pub(super) fn progress(&mut self, phase: JobPhase) -> Result<Progress, String> {
         if self.job.is_cancelled {
             self.job.is_cancelled = false;
             return Err("it was cancelled".to_owned());
         }
-        let uses_only_repository =
-            matches!(phase, Phase::Pruning | Phase::Verifying) || self.job.kind == JobKind::Delete;
+        let uses_only_repository = matches!(phase, JobPhase::Pruning | JobPhase::Verifying)
+            || self.job.kind == JobKind::Delete;
         if !uses_only_repository {
             self.check_copies()?;
         }
@@ -45,21 +45,21 @@ impl VolumeJobPass<'_> {
             self.check_agent(phase, id)?;
         }
         replicas::check_running(self.cx.state, &self.job)?;
-        let is_down = self.job.is_holding || phase == Phase::Starting;
+        let is_down = self.job.is_holding || phase == JobPhase::Starting;
         if is_down && self.has_lasted(OUTAGE_MAX_MS) {
             return Err(format!("no task has run for {} s", OUTAGE_MAX_MS / 1000));
         }
         let is_done = match phase {
-            Phase::Pending => pulls::are_done(self.cx.state, &self.job)?,
+            JobPhase::Pending => pulls::are_done(self.cx.state, &self.job)?,
             // The instance of a recovery is lost, so it cannot confirm a stop.
-            Phase::Stopping | Phase::Returning if self.job.kind == JobKind::Recover => true,
-            Phase::Stopping | Phase::Returning => self.stop_tasks(),
-            Phase::Starting => self.has_started()?,
-            Phase::BackingUp
-            | Phase::Copying
-            | Phase::Loading
-            | Phase::Pruning
-            | Phase::Verifying => {
+            JobPhase::Stopping | JobPhase::Returning if self.job.kind == JobKind::Recover => true,
+            JobPhase::Stopping | JobPhase::Returning => self.stop_tasks(),
+            JobPhase::Starting => self.has_started()?,
+            JobPhase::BackingUp
+            | JobPhase::Copying
+            | JobPhase::Loading
+            | JobPhase::Pruning
+            | JobPhase::Verifying => {
                 return Ok(self.progress_of_agent());
             }
         };
@@ -71,7 +71,7 @@ impl VolumeJobPass<'_> {
     }
 
     fn progress_of_agent(&mut self) -> Progress {
-        let Some(step) = rows::Step::of(self.cx.state, &self.record) else {
+        let Some(step) = rows::AgentStep::of(self.cx.state, &self.record) else {
             return Progress::Failed("the record of its step cannot be read".to_owned());
         };
         self.job.pause_ms = self.job.pause_ms.or(step.data.pause_ms);
@@ -112,14 +112,14 @@ impl VolumeJobPass<'_> {
     }
 
     /// The instances that must remain registered during `phase`.
-    fn involved_instances(&self, phase: Phase) -> Vec<InstanceId> {
+    fn involved_instances(&self, phase: JobPhase) -> Vec<InstanceId> {
         let mut ids = Vec::new();
-        if phase != Phase::Starting {
+        if phase != JobPhase::Starting {
             ids.push(self.job.worker);
         }
         let needs_target = match phase {
-            Phase::Pruning => false,
-            Phase::Returning => !self.new_tasks().is_empty(),
+            JobPhase::Pruning => false,
+            JobPhase::Returning => !self.new_tasks().is_empty(),
             _ => true,
         };
         if needs_target {
@@ -128,7 +128,7 @@ impl VolumeJobPass<'_> {
         ids
     }
 
-    fn check_agent(&self, phase: Phase, id: InstanceId) -> Result<(), String> {
+    fn check_agent(&self, phase: JobPhase, id: InstanceId) -> Result<(), String> {
         let job = &self.job;
         let instance = self.cx.state.instance(&id);
         let Some(instance) = instance.filter(|found| found.status != InstanceStatus::Inactive)
@@ -136,7 +136,7 @@ impl VolumeJobPass<'_> {
             return Err(format!("container instance {id} was deregistered"));
         };
         // The final load no longer needs the source instance.
-        let is_final_load = phase == Phase::Loading && job.is_holding;
+        let is_final_load = phase == JobPhase::Loading && job.is_holding;
         let is_needed = !is_final_load || job.target == Some(id);
         if !is_needed || !self.has_timeouts || instance.is_reporting() {
             return Ok(());

@@ -8,7 +8,7 @@ use quorate_services::volumes::ownership::identity;
 use quorate_services::volumes::policy::BLOB_STORE;
 use quorate_services::volumes::repository::{is_missing, lost_files, remove_lost_files};
 use quorate_services::volumes::retention::record_backup;
-use quorate_services::volumes::rows::{self, Job, JobKind, JobVolume, Phase, Saved};
+use quorate_services::volumes::rows::{self, Job, JobKind, JobPhase, JobVolume, Saved};
 use quorate_services::volumes::start::check_stop;
 
 use super::VolumeJobPass;
@@ -17,9 +17,9 @@ impl VolumeJobPass<'_> {
     /// Records the result of a phase. Fails if the next phase cannot begin.
     pub(super) fn complete(
         &mut self,
-        phase: Phase,
+        phase: JobPhase,
         saved: Vec<Saved>,
-        step: &rows::Step,
+        step: &rows::AgentStep,
     ) -> Result<(), String> {
         let state = self.cx.state;
         for (volume, saved) in self.job.volumes.iter_mut().zip(saved) {
@@ -29,26 +29,26 @@ impl VolumeJobPass<'_> {
             };
         }
         match phase {
-            Phase::Pending => self.reserve_new_copies(),
-            Phase::BackingUp => {
+            JobPhase::Pending => self.reserve_new_copies(),
+            JobPhase::BackingUp => {
                 record_backup(state, self.record.id(), &self.job, &mut self.volumes);
             }
-            Phase::Loading => {
+            JobPhase::Loading => {
                 for volume in &mut self.job.volumes {
                     volume.loaded_tree.clone_from(&volume.saved.tree);
                 }
             }
-            Phase::Starting => self.measure_outage(),
-            Phase::Returning if self.can_return() => self.switch_back(),
-            Phase::Pruning => self.complete_pruning(step)?,
-            Phase::Verifying | Phase::Copying | Phase::Stopping | Phase::Returning => {}
+            JobPhase::Starting => self.measure_outage(),
+            JobPhase::Returning if self.can_return() => self.switch_back(),
+            JobPhase::Pruning => self.complete_pruning(step)?,
+            JobPhase::Verifying | JobPhase::Copying | JobPhase::Stopping | JobPhase::Returning => {}
         }
         let is_target_silent = self.job.target.is_some_and(|id| !self.is_reporting(id));
         match self.job.phases.get(self.job.at + 1) {
-            Some(Phase::Starting) if is_target_silent => {
+            Some(JobPhase::Starting) if is_target_silent => {
                 Err("the target instance does not report".to_owned())
             }
-            Some(Phase::Stopping) => check_stop(state, &self.job),
+            Some(JobPhase::Stopping) => check_stop(state, &self.job),
             _ => Ok(()),
         }
     }
@@ -125,7 +125,7 @@ impl VolumeJobPass<'_> {
         }
     }
 
-    fn complete_pruning(&mut self, step: &rows::Step) -> Result<(), String> {
+    fn complete_pruning(&mut self, step: &rows::AgentStep) -> Result<(), String> {
         let me = identity(self.cx.state);
         let volumes = self.volumes.iter_mut().zip(&mut self.job.volumes);
         for (at, (row, volume)) in volumes.enumerate() {
@@ -159,14 +159,14 @@ impl VolumeJobPass<'_> {
     }
 
     /// The message for a job that has failed in `phase`.
-    fn failure_text(&self, phase: Phase, why: &str) -> String {
+    fn failure_text(&self, phase: JobPhase, why: &str) -> String {
         match (&self.job.backup, phase) {
-            (Some(id), Phase::Pruning) if self.job.kind == JobKind::Delete => {
+            (Some(id), JobPhase::Pruning) if self.job.kind == JobKind::Delete => {
                 format!(
                     "backup {id} was removed from the list, but its data was not deleted: {why}"
                 )
             }
-            (_, Phase::Pruning) => format!(
+            (_, JobPhase::Pruning) => format!(
                 "the job's other steps succeeded, but unused data was not deleted from the repository: {why}"
             ),
             (Some(id), _) if self.missing_backups().contains(id) => format!(
@@ -179,17 +179,17 @@ impl VolumeJobPass<'_> {
     }
 
     /// Replaces the remaining phases with those that clean up.
-    pub(super) fn fail(&mut self, phase: Phase, why: &str) {
+    pub(super) fn fail(&mut self, phase: JobPhase, why: &str) {
         let is_move = self.job.kind == JobKind::Move;
         // A pruning failure does not fail a move, because the next backup prunes again.
-        let is_harmless = is_move && phase == Phase::Pruning;
+        let is_harmless = is_move && phase == JobPhase::Pruning;
         if !is_harmless && self.job.failure.is_none() {
             self.job.failure = Some(self.failure_text(phase, why));
         }
         let abandoned = self.job.phases.split_off(self.job.at + 1);
         for (row, volume) in self.volumes.iter_mut().zip(&self.job.volumes) {
             // The agent may have published a snapshot.
-            if phase == Phase::BackingUp {
+            if phase == JobPhase::BackingUp {
                 row.data
                     .forget(&volume.policy.destination, self.record.id());
             }
@@ -197,11 +197,15 @@ impl VolumeJobPass<'_> {
                 row.data.failure.clone_from(&self.job.failure);
             }
         }
-        if is_move && phase == Phase::Starting && self.check_copies().is_ok() && self.can_return() {
-            self.job.phases.push(Phase::Returning);
+        if is_move
+            && phase == JobPhase::Starting
+            && self.check_copies().is_ok()
+            && self.can_return()
+        {
+            self.job.phases.push(JobPhase::Returning);
         }
-        if abandoned.contains(&Phase::Pruning) && self.is_reporting(self.job.worker) {
-            self.job.phases.push(Phase::Pruning);
+        if abandoned.contains(&JobPhase::Pruning) && self.is_reporting(self.job.worker) {
+            self.job.phases.push(JobPhase::Pruning);
         }
     }
 
@@ -223,13 +227,13 @@ impl VolumeJobPass<'_> {
         self.job.since = self.cx.wall;
         // Skip pruning while backups are missing. It would fail, or delete the data of a backup that is being copied back. The
         // hourly retries of a failed backup would then expire the missing backups early.
-        if self.job.phase() == Some(Phase::Pruning) && !self.missing_backups().is_empty() {
+        if self.job.phase() == Some(JobPhase::Pruning) && !self.missing_backups().is_empty() {
             self.job.at += 1;
         }
         match self.job.phase() {
-            Some(Phase::Stopping | Phase::Returning) => self.set_holding(true),
-            Some(Phase::Pruning) => self.begin_pruning(),
-            Some(Phase::Starting) => self.switch(),
+            Some(JobPhase::Stopping | JobPhase::Returning) => self.set_holding(true),
+            Some(JobPhase::Pruning) => self.begin_pruning(),
+            Some(JobPhase::Starting) => self.switch(),
             Some(_) => {}
             None => self.end(),
         }
@@ -240,12 +244,12 @@ impl VolumeJobPass<'_> {
     fn store(&mut self) {
         self.record.data = self.job.clone();
         if let Some(agent) = self.job.agent() {
-            let step = rows::Step {
+            let step = rows::AgentStep {
                 number: self.job.at,
-                ..rows::Step::default()
+                ..rows::AgentStep::default()
             };
-            let row = rows::Step::of(self.cx.state, &self.record).unwrap_or_else(|| {
-                Record::new(&rows::Step::id(agent, self.record.id()), step.clone())
+            let row = rows::AgentStep::of(self.cx.state, &self.record).unwrap_or_else(|| {
+                Record::new(&rows::AgentStep::id(agent, self.record.id()), step.clone())
             });
             self.changes.put(&row.replaced(step));
         }

@@ -6,7 +6,7 @@ use quorate_resources::extensions::IMAGE_ID_LABEL;
 use quorate_resources::profile::PIN_LABEL;
 
 use super::{Applier, task_sets};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::restoration::Restoration;
 use crate::state::health::was_steady;
 use crate::state::{
@@ -79,9 +79,9 @@ impl Applier<'_> {
             .definition(&task.definition)
             .and_then(|it| it.features().containers.first());
         let within_s = first.map_or(0, |it| it.extensions.completes_within);
-        state.follows(Rule::Completion)
+        state.follows(ReplayRule::Completion)
             && task.replica.is_none()
-            && (!state.follows(Rule::InterruptedExits)
+            && (!state.follows(ReplayRule::InterruptedExits)
                 || task.stop_code == Some(StopCode::EssentialContainerExited))
             && task
                 .containers
@@ -100,7 +100,7 @@ impl Applier<'_> {
 
     /// Whether the task comes from a restored backup. The original cluster may have stopped it after the backup.
     fn is_from_backup(&self, task: &Task) -> bool {
-        self.state.follows(Rule::InterruptedExits)
+        self.state.follows(ReplayRule::InterruptedExits)
             && Restoration::of(self.state).is_some_and(|it| task.created_at <= it.state_at)
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Applier;
 use crate::command::{Change, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{FAILURES_KEPT, Impairment, MachineHealth, StartFailure, StopCode, Task};
 
 /// A start failure's reason is truncated to this many characters.
@@ -41,7 +41,7 @@ impl Applier<'_> {
     /// Records a start failure on the task's instance, if the agent reported that the task failed to start.
     pub(super) fn note_start_failure(&mut self, task: &Task) {
         if task.stop_code != Some(StopCode::TaskFailedToStart)
-            || !self.state.follows(Rule::Resilience)
+            || !self.state.follows(ReplayRule::Resilience)
         {
             return;
         }

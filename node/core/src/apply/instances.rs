@@ -8,7 +8,7 @@ use quorate_bugs::{Bug, is_seeded};
 use super::Applier;
 use crate::command::{Change, NewInstance, Rejection, Reply};
 use crate::ids::{InstanceId, SessionId, TaskId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{
     Claim, ClaimRefusal, DesiredStatus, Instance, InstanceStatus, Ownership, Resources,
     RuntimeOutage, StopCode, Task,
@@ -251,7 +251,7 @@ impl Applier<'_> {
         instance.network = None;
         self.mark_disconnected(&mut instance);
         // Agents store only the newest removals, and this time orders them.
-        if self.state.follows(Rule::RemovalTimes) {
+        if self.state.follows(ReplayRule::RemovalTimes) {
             instance.connection_changed_at = self.now;
         }
         let (incarnation, cluster) = (instance.incarnation, instance.cluster.clone());
@@ -278,7 +278,7 @@ impl Applier<'_> {
         instance.incarnation += u64::from(has_tasks);
         self.mark_disconnected(&mut instance);
         self.put_instance(instance);
-        if self.state.follows(Rule::Resilience) {
+        if self.state.follows(ReplayRule::Resilience) {
             self.lose_tasks(id, |this, task| {
                 this.state.sticky_volumes_of(task).is_empty()
             });

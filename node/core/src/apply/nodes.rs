@@ -6,7 +6,7 @@ use quorate_bugs::{Bug, is_seeded};
 use super::Applier;
 use crate::command::{Change, Joining, NodeChange, NodeRejection, Rejection, Reply};
 use crate::ids::NodeId;
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{Invitation, NodeRecord};
 use crate::version::{Outdated, Raise};
 
@@ -53,9 +53,9 @@ impl Applier<'_> {
         if let Some(marker) = crate::migrate::begin(self.state, needs) {
             self.state.table.transact(&marker)?;
         }
-        let was_resilient = self.state.follows(Rule::Resilience);
+        let was_resilient = self.state.follows(ReplayRule::Resilience);
         self.state.version = self.state.version.max(needs);
-        if self.state.follows(Rule::Resilience) && !was_resilient {
+        if self.state.follows(ReplayRule::Resilience) && !was_resilient {
             self.distrust_unreachable_volumes();
         }
         Ok(Reply::Done)

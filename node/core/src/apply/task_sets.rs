@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::documents::Controller;
 use crate::ids::{DeploymentId, ServiceKey, TaskSetKey};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{
     Deployment, PastTaskSet, Service, Stability, TASK_SETS_MAX, TaskSet, TaskSetStatus,
 };
@@ -96,7 +96,7 @@ impl Applier<'_> {
         let place = place(&service, key)?;
         let one = &service.deployments[place];
         // State version 1 refused a task set that was scaled above zero, and its entries must replay with the same result.
-        let is_wanted = !self.state.follows(Rule::ScaledTaskSetDeletion)
+        let is_wanted = !self.state.follows(ReplayRule::ScaledTaskSetDeletion)
             && one.set.as_ref().is_some_and(|s| service.wanted_of(s) > 0);
         if !deletion.force {
             match service.status_of(one) {

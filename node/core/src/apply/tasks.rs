@@ -9,7 +9,7 @@ use super::network::{is_address_free, release_address, reserve_address};
 use crate::balancing::{TaskTarget, rows};
 use crate::command::{Change, ClientToken, NewContainer, NewTask, NewWaiting, Rejection, Reply};
 use crate::ids::{InstanceId, ProviderName, TaskId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::health::{CONFIRMATION_CAPABILITY, is_checked};
 use crate::state::{
     Confirmation, Container, ContainerStatus, DefinitionStatus, DesiredStatus, Health, Instance,
@@ -204,7 +204,8 @@ impl Applier<'_> {
     /// Whether the instance's agent reports that a task has run for `healthy-after`.
     pub(super) fn confirms_tasks(&self, id: InstanceId) -> bool {
         let can_confirm = |one: &Instance| one.attributes.contains_key(CONFIRMATION_CAPABILITY);
-        self.state.follows(Rule::Resilience) && self.state.instance(&id).is_some_and(can_confirm)
+        self.state.follows(ReplayRule::Resilience)
+            && self.state.instance(&id).is_some_and(can_confirm)
     }
 
     /// Whether a new task need not pass an implicit check: its deployment has completed, and no task that it may replace passes the

@@ -9,14 +9,14 @@ use quorate_bugs::{Bug, is_seeded};
 use super::Applier;
 use crate::command::{Rejection, Reply, VolumeChange};
 use crate::ids::ClusterName;
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::restoration::Restoration;
 use crate::state::{CopyStatus, Instance, InstanceStatus, StickyVolume};
 
 impl Applier<'_> {
     /// The epoch of an automatic decision. It overrides only the marks that agents have reported.
     pub(super) fn next_epoch(&self, cluster: &ClusterName, name: &str) -> u64 {
-        if !self.state.follows(Rule::VolumeEpochs) {
+        if !self.state.follows(ReplayRule::VolumeEpochs) {
             return 0;
         }
         let marked = self
@@ -58,7 +58,7 @@ impl Applier<'_> {
         let epoch = (!is_in_doubt).then(|| self.next_epoch(cluster, name));
         // After a restore, a task that the state does not know may still be stopping. The job then waits until the agent reports the volume as unused.
         let may_have_unknown_writer = is_fenced
-            && self.state.follows(Rule::UnknownWriters)
+            && self.state.follows(ReplayRule::UnknownWriters)
             && Restoration::row(self.state).is_some()
             && self.state.instance(&id).is_some_and(Instance::stores_marks);
         self.edit_volume(id, name, |volume| {

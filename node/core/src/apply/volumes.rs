@@ -10,7 +10,7 @@ use super::Applier;
 use crate::command::{Change, NewTask, Rejection, Reply, Transfer, VolumeAction, VolumeChange};
 use crate::documents::Overrides;
 use crate::ids::{ClusterName, InstanceId, SessionId, TaskId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::state::{
     CopyStatus, Deployment, Instance, InstanceStatus, RegisteredDefinition, StickyVolume, StopCode,
     Task, VolumeReport,
@@ -56,7 +56,7 @@ impl Applier<'_> {
     pub(super) fn is_volume_blocked(&self, new: &NewTask) -> bool {
         let definition = self.definition_of(new);
         definition
-            .filter(|_| self.state.follows(Rule::Resilience))
+            .filter(|_| self.state.follows(ReplayRule::Resilience))
             .is_some_and(|definition| {
                 definition.spec.sticky_volumes.iter().any(|name| {
                     let overrides = Overrides::parse(&new.overrides.object()).unwrap_or_default();
@@ -94,7 +94,7 @@ impl Applier<'_> {
     /// Records on a task's volumes that the task became STOPPED without its agent's confirmation.
     pub(super) fn note_unconfirmed_stop(&mut self, task: &Task) {
         let index = self.index;
-        if self.state.follows(Rule::Resilience) {
+        if self.state.follows(ReplayRule::Resilience) {
             self.edit_volumes(task, |volume| {
                 (volume.unconfirmed_stop, volume.is_untouched) = (Some(index), false);
             });
@@ -142,7 +142,7 @@ impl Applier<'_> {
                     .and_modify(|volume| volume.is_untouched = false);
             }
         }
-        if !self.state.follows(Rule::Resilience) || task.started_at.is_none() {
+        if !self.state.follows(ReplayRule::Resilience) || task.started_at.is_none() {
             return;
         }
         for name in self.state.sticky_volumes_of(task) {
@@ -224,7 +224,7 @@ impl Applier<'_> {
             Transfer::Discard(copy @ (id, generation))
                 if is_usable(id) && current != Some(copy) =>
             {
-                let has_epochs = self.state.follows(Rule::VolumeEpochs);
+                let has_epochs = self.state.follows(ReplayRule::VolumeEpochs);
                 Ok(self.edit_instance(id, |one| {
                     let copy = one.copy_mut(name, generation);
                     copy.status = CopyStatus::Deleting;
@@ -305,7 +305,7 @@ impl Applier<'_> {
         for task in given_up {
             self.end_task(task, StopCode::UserInitiated, FORCED_REASON);
         }
-        let is_resilient = self.state.follows(Rule::Resilience);
+        let is_resilient = self.state.follows(ReplayRule::Resilience);
         let epoch = self.overriding_epoch(cluster, name);
         Ok(self.edit_instance(id, |instance| {
             let volume = instance.sticky_volumes.remove(name);
@@ -331,7 +331,7 @@ impl Applier<'_> {
             .collect();
         if let Some(task) = tasks
             .first()
-            .filter(|_| holder.is_reporting() || !self.state.follows(Rule::Resilience))
+            .filter(|_| holder.is_reporting() || !self.state.follows(ReplayRule::Resilience))
         {
             return Err(Rejection::VolumeInUse {
                 name: name.to_owned(),
@@ -370,7 +370,7 @@ impl Applier<'_> {
             .collect();
         if holder.is_some_and(is_current) {
             self.retire_copies(cluster, name, &newer);
-            if self.state.follows(Rule::VolumeEpochs) {
+            if self.state.follows(ReplayRule::VolumeEpochs) {
                 let epoch = self.overriding_epoch(cluster, name);
                 self.edit_volume(id, name, |volume| {
                     volume.epoch = epoch;

@@ -35,7 +35,7 @@ pub struct ProxyReport {
     /// Whether the proxy has no role and no remaining connections.
     pub is_idle: bool,
     /// Health check results. They are ignored unless the proxy is a checker.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<TargetVerdict>,
 }
 
 impl ProxyReport {
@@ -49,7 +49,7 @@ impl ProxyReport {
 
 /// A checker's verdict on one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct TargetVerdict {
     /// The id of a task, or of a registered target's row.
     pub owner: String,
     /// The ARN of the target group.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::balancing::{ProxyRole, ProxyStatus};
-use crate::command::{Command, ContainerObserved, ProxyReport, TaskObserved, Verdict};
+use crate::command::{Command, ContainerObserved, ProxyReport, TargetVerdict, TaskObserved};
 use crate::ids::{InstanceId, TaskId};
 use crate::state::{
     Confirmation, Container, ContainerStatus, DesiredStatus, Health, State, Task, TaskStatus,
@@ -39,7 +39,7 @@ fn proxy_reports<'a>(
         .filter(|task| !task.targets.is_empty());
     let verdicts = |task: &Task| {
         unchecked(task)
-            .map(|group| Verdict {
+            .map(|group| TargetVerdict {
                 owner: task.id.to_string(),
                 group: group.to_owned(),
                 failure: None,
@@ -48,7 +48,7 @@ fn proxy_reports<'a>(
     };
     let tasks: Vec<&Task> = tasks.collect();
     state.instances().filter_map(move |one| {
-        let verdicts: Vec<Verdict> = tasks
+        let verdicts: Vec<TargetVerdict> = tasks
             .iter()
             .filter(|_| one.proxy_role() == ProxyRole::Checker)
             .flat_map(|task| verdicts(task))

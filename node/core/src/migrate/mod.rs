@@ -7,7 +7,7 @@ mod replay;
 
 use quorate_resources::Empty;
 
-pub(crate) use self::replay::Rule;
+pub(crate) use self::replay::ReplayRule;
 
 use crate::documents::Document;
 use crate::state::InstanceVersion;

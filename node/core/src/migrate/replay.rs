@@ -8,7 +8,7 @@ use crate::{State, StateVersion};
 
 /// A behaviour that states below a certain version lack.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Rule {
+pub(crate) enum ReplayRule {
     /// A snapshot ends with named sections.
     SnapshotSections,
     /// A task set that is scaled above zero can be deleted without force.
@@ -33,7 +33,7 @@ pub(crate) enum Rule {
     Neighbours,
 }
 
-impl Rule {
+impl ReplayRule {
     fn since(self) -> StateVersion {
         StateVersion(match self {
             Self::SnapshotSections | Self::ScaledTaskSetDeletion => 2,
@@ -51,7 +51,7 @@ impl Rule {
 
 impl State {
     /// Whether the rule applies at the state's version.
-    pub(crate) fn follows(&self, rule: Rule) -> bool {
+    pub(crate) fn follows(&self, rule: ReplayRule) -> bool {
         self.version() >= rule.since()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use quorate_resources::Resource;
-use quorate_resources::images::{Image, Settings, Tag};
+use quorate_resources::images::{Image, RegistrySettings, Tag};
 
 use super::rules::ARCHITECTURE;
 use crate::State;
@@ -54,7 +54,8 @@ impl ImagePlatforms {
         let tag = part::<Tag>(state, repository, reference);
         let digest = tag.as_ref().map_or(reference, |it| it.digest.as_str());
         let platforms = part::<Image>(state, repository, digest)?.platforms?;
-        let settings: Settings = state.table().read(Settings::ID).unwrap_or_default();
+        let settings: RegistrySettings =
+            state.table().read(RegistrySettings::ID).unwrap_or_default();
         let is_ours = settings.has_host(host, &platforms.registry_id)
             || state.nodes().any(|node| node.api_address == host);
         is_ours.then(|| Self {

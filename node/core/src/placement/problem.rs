@@ -6,7 +6,7 @@ use super::ImagePlatforms;
 use crate::documents::definition::features::S3_CAPABILITY;
 use crate::documents::{Launch, NetworkMode, Overrides, PortSpec};
 use crate::ids::{ClusterName, InstanceId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::network::{NetworkNeed, NetworkRequest, TaskNetwork};
 use crate::placement::{Constraint, Refusal, Rules};
 use crate::state::{
@@ -152,7 +152,9 @@ impl Need {
         };
         need.fargate_host = Some(state.fargate_host(cluster))
             .filter(|host| host != cluster && definition.features().is_confined);
-        if definition.spec.network_mode == NetworkMode::Awsvpc && state.follows(Rule::TaskNetwork) {
+        if definition.spec.network_mode == NetworkMode::Awsvpc
+            && state.follows(ReplayRule::TaskNetwork)
+        {
             let network = NetworkNeed::of(
                 state,
                 need.fargate_host.as_ref().unwrap_or(cluster),

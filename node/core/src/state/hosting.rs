@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use super::State;
 use crate::ids::ClusterName;
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 
 impl State {
     /// The cluster whose instances run the Fargate tasks of `cluster`.
     #[must_use]
     pub fn fargate_host(&self, cluster: &ClusterName) -> ClusterName {
-        if self.follows(Rule::FargateHosting) && self.instances_in(cluster).next().is_none() {
+        if self.follows(ReplayRule::FargateHosting) && self.instances_in(cluster).next().is_none() {
             ClusterName::default_cluster()
         } else {
             cluster.clone()

@@ -11,7 +11,7 @@ use quorate_resources::sites::METERED_ATTRIBUTE;
 use super::{DesiredStatus, Instance, State, Task};
 use crate::documents::Scheduling;
 use crate::ids::InstanceId;
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 
 /// Three watchers survive the loss of two machines, and keep the number of pings independent of the fleet's size.
 const NEIGHBOURS_MAX: usize = 3;
@@ -38,7 +38,7 @@ impl State {
         let key = |id: InstanceId| (instance.cluster.clone(), id);
         let [low, high] = [0, u128::MAX].map(InstanceId::from_u128);
         let all = &self.index.instances_with_subnet;
-        let is_member = self.follows(Rule::Neighbours) && is_in_ring(instance);
+        let is_member = self.follows(ReplayRule::Neighbours) && is_in_ring(instance);
         let ids = is_member.then(|| {
             all.range((Excluded(key(instance.id)), Included(key(high))))
                 .chain(all.range((Included(key(low)), Excluded(key(instance.id)))))

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{Instance, RegisteredDefinition, State, Task};
 use crate::documents::Overrides;
 use crate::ids::{ClusterName, InstanceId, TaskId};
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::time::Millis;
 
 /// The attribute of an agent that keeps generations apart and reports its copies. Any other has only generation 1.
@@ -492,7 +492,7 @@ impl State {
         if let Some((_, copy)) = found.iter().find(|(one, _)| one.id == instance.id) {
             return copy.generation;
         }
-        if self.follows(Rule::VolumeEpochs) || all().any(|copy| copy.is_retired) {
+        if self.follows(ReplayRule::VolumeEpochs) || all().any(|copy| copy.is_retired) {
             return self.unused_generation(&instance.cluster, name);
         }
         let own = instance.volume_copies.iter().filter(|it| it.name == name);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{CopyStatus, Instance, InstanceStatus, State, VolumeBlock, VolumeCopy};
 use crate::ids::ClusterName;
-use crate::migrate::Rule;
+use crate::migrate::ReplayRule;
 use crate::restoration::Restoration;
 
 /// A copy, and the instance that has it.
@@ -113,7 +113,7 @@ impl State {
         let copies = Vec::from_iter(all().filter(|it| Some(recency(it)) == newest));
         let is_released =
             copies.iter().any(|(_, copy)| copy.is_retired) || self.decided_epoch(cluster, name) > 0;
-        if !self.follows(Rule::VolumeEpochs)
+        if !self.follows(ReplayRule::VolumeEpochs)
             || is_released
             || self.volume_holder(cluster, name).is_some()
         {

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 
 use super::stream::Stream;
 use super::{CLIENT_MARK, PROXY_MARK, Shared, tunnel, udp};
-use crate::security::{Distance, Policy};
+use crate::security::{Distance, FilterPolicy};
 
 /// The relay's port on each machine's gateway, for TCP and UDP. Host firewalls open it together with the ports of internal balancers.
 pub const RELAY_PORT: u16 = 28_999;
@@ -89,7 +89,7 @@ pub(super) enum Way {
 impl Way {
     /// Chooses the way to a target that must see its client's address. Fails rather than show a private address for a public one.
     pub(super) fn choose(
-        policy: &Policy,
+        policy: &FilterPolicy,
         client: Option<Ipv4Addr>,
         target: SocketAddrV4,
     ) -> io::Result<Self> {
@@ -285,7 +285,7 @@ mod tests {
     fn a_public_client_is_never_shown_as_a_private_address() {
         let way = |client: [u8; 4]| {
             Way::choose(
-                &Policy::default(),
+                &FilterPolicy::default(),
                 Some(client.into()),
                 "10.0.0.5:80".parse().unwrap(),
             )

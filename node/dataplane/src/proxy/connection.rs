@@ -20,7 +20,7 @@ use super::hosts::VirtualHosts;
 use super::stream::Stream;
 use super::tls::Session;
 use super::{Shared, http, tunnel};
-use crate::security::{Distance, Party, Policy, TCP};
+use crate::security::{Distance, FilterPolicy, Party, TCP};
 
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
 /// How long a rejected connection waits for a security rule to be replaced. This is TCP's first retransmission timeout.
@@ -105,7 +105,10 @@ pub(super) async fn open(
 ///
 /// Terraform replaces a rule by removing it and then adding the new rule. AWS drops a SYN in between, and the client's
 /// retransmission gets through. Here the connection is already accepted, so the delay imitates that retransmission.
-pub(super) async fn admit<T>(shared: &Shared, check: impl Fn(&Policy) -> Option<T>) -> Option<T> {
+pub(super) async fn admit<T>(
+    shared: &Shared,
+    check: impl Fn(&FilterPolicy) -> Option<T>,
+) -> Option<T> {
     {
         let policy = shared.policy.read();
         let admitted = check(&policy);

@@ -17,7 +17,7 @@ use super::redirect::ToHttps;
 use super::rules::{Condition, Router};
 use super::targets::Targets;
 use super::tls::{self, Certificate, HTTP1, HTTP2};
-use crate::security::{Distance, Party, Policy};
+use crate::security::{Distance, FilterPolicy, Party};
 use crate::traffic::{Tallies, Tally};
 
 pub(super) enum Action {
@@ -369,7 +369,7 @@ impl Frontend {
     }
 
     /// Whether the balancer's scheme, security groups and network ACLs let the client in.
-    pub(super) fn admits(&self, policy: &Policy, client: Ipv4Addr, protocol: u32) -> bool {
+    pub(super) fn admits(&self, policy: &FilterPolicy, client: Ipv4Addr, protocol: u32) -> bool {
         let Some(Ingress {
             party, is_internal, ..
         }) = &self.ingress

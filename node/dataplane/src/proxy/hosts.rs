@@ -9,7 +9,7 @@ use quorate_resources::shared_ports::{HostName, NameSource};
 
 use super::frontend::Frontend;
 use super::rules::{Condition, RequestFields, Router};
-use crate::security::{Distance, Policy};
+use crate::security::{Distance, FilterPolicy};
 
 /// The owner of a host name. An index refers to `VirtualHosts::frontends`.
 #[derive(Clone, Copy)]
@@ -174,7 +174,7 @@ impl VirtualHosts {
     /// balancer a stable address leads to.
     pub(super) fn admitting(
         &self,
-        policy: &Policy,
+        policy: &FilterPolicy,
         client: Ipv4Addr,
         protocol: u32,
     ) -> Option<&Arc<Frontend>> {

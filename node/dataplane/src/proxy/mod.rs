@@ -72,7 +72,7 @@ use self::sockets::{Port, Purpose, Sockets};
 use self::targets::Targets;
 use self::telemetry::AccessLog;
 use crate::floating::FloatingAddress;
-use crate::security::Policy;
+use crate::security::FilterPolicy;
 use crate::table::{Change, Table, gateway};
 use crate::traffic::Tallies;
 
@@ -91,7 +91,7 @@ const MAINTENANCE_EVERY: Duration = Duration::from_millis(500);
 
 /// The proxy state that all connections share. Lock order: `policy` before `names`.
 struct Shared {
-    policy: RwLock<Policy>,
+    policy: RwLock<FilterPolicy>,
     names: Arc<RwLock<ProxiedNames>>,
     access_log: AccessLog,
     permits: Arc<Semaphore>,

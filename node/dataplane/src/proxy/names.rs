@@ -15,7 +15,7 @@ use super::group::Settings;
 use super::hosts::VirtualHosts;
 use super::records::Records;
 use super::targets::Targets;
-use crate::security::Policy;
+use crate::security::FilterPolicy;
 
 #[derive(Default)]
 pub(crate) struct ProxiedNames {
@@ -86,7 +86,7 @@ impl ProxiedNames {
         &mut self,
         records: &Records,
         ingress: &BTreeMap<String, Ingress>,
-        policy: &Policy,
+        policy: &FilterPolicy,
     ) {
         let entries = records.balancers.values().map(|balancer| {
             let ports: Vec<u32> = records

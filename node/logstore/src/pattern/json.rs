@@ -13,11 +13,11 @@ const DEPTH_MAX: usize = 32;
 pub(super) enum Condition {
     Any(Vec<Self>),
     All(Vec<Self>),
-    Test(Vec<Step>, Test),
+    Test(Vec<SelectorStep>, Test),
 }
 
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum SelectorStep {
     Member(String),
     Index(usize),
     Every,
@@ -87,7 +87,7 @@ fn enclosed(
     }
 }
 
-fn selector(cursor: &mut Cursor<'_>) -> Result<Vec<Step>, String> {
+fn selector(cursor: &mut Cursor<'_>) -> Result<Vec<SelectorStep>, String> {
     let mut steps = Vec::new();
     if !cursor.take("$") {
         return Err(expected("a selector such as $.name", cursor));
@@ -98,28 +98,28 @@ fn selector(cursor: &mut Cursor<'_>) -> Result<Vec<Step>, String> {
             let name = cursor.until('\'')?;
             cursor
                 .take("]")
-                .then_some(Step::Member(name))
+                .then_some(SelectorStep::Member(name))
                 .ok_or_else(|| expected("]", cursor))?
         } else if cursor.take("[") {
             let step = if cursor.take("*") {
-                Some(Step::Every)
+                Some(SelectorStep::Every)
             } else {
                 cursor
                     .take_while(|one| one.is_ascii_digit())
                     .parse()
                     .ok()
-                    .map(Step::Index)
+                    .map(SelectorStep::Index)
             };
             step.filter(|_| cursor.take("]"))
                 .ok_or_else(|| expected("an index and ]", cursor))?
         } else if !has_dot {
             return Ok(steps);
         } else if cursor.take("*") {
-            Step::Every
+            SelectorStep::Every
         } else {
             match cursor.take_while(|one| one.is_alphanumeric() || "_-@".contains(one)) {
                 "" => return Err(expected("a name", cursor)),
-                name => Step::Member(name.to_owned()),
+                name => SelectorStep::Member(name.to_owned()),
             }
         });
     }
@@ -216,14 +216,14 @@ impl Condition {
 }
 
 /// Parses a selector of a single value, so wildcards are rejected.
-pub(super) fn path(text: &str) -> Option<Vec<Step>> {
+pub(super) fn path(text: &str) -> Option<Vec<SelectorStep>> {
     let mut cursor = Cursor(text, 0);
-    selector(&mut cursor)
-        .ok()
-        .filter(|steps| cursor.is_at_end() && !steps.iter().any(|step| matches!(step, Step::Every)))
+    selector(&mut cursor).ok().filter(|steps| {
+        cursor.is_at_end() && !steps.iter().any(|step| matches!(step, SelectorStep::Every))
+    })
 }
 
-pub(super) fn select(message: &[u8], steps: &[Step]) -> Option<String> {
+pub(super) fn select(message: &[u8], steps: &[SelectorStep]) -> Option<String> {
     let (event, found) = (
         serde_json::from_slice(message).ok()?,
         std::cell::OnceCell::new(),
@@ -240,17 +240,17 @@ pub(super) fn select(message: &[u8], steps: &[Step]) -> Option<String> {
     found.into_inner()
 }
 
-fn any_selected(value: &Value, steps: &[Step], passes: &dyn Fn(&Value) -> bool) -> bool {
+fn any_selected(value: &Value, steps: &[SelectorStep], passes: &dyn Fn(&Value) -> bool) -> bool {
     let Some((step, rest)) = steps.split_first() else {
         return passes(value);
     };
     let next = |inner: &Value| any_selected(inner, rest, passes);
     match (step, value) {
-        (Step::Member(name), _) => value.get(name).is_some_and(next),
-        (Step::Index(index), _) => value.get(index).is_some_and(next),
-        (Step::Every, Value::Array(items)) => items.iter().any(next),
-        (Step::Every, Value::Object(members)) => members.values().any(next),
-        (Step::Every, _) => false,
+        (SelectorStep::Member(name), _) => value.get(name).is_some_and(next),
+        (SelectorStep::Index(index), _) => value.get(index).is_some_and(next),
+        (SelectorStep::Every, Value::Array(items)) => items.iter().any(next),
+        (SelectorStep::Every, Value::Object(members)) => members.values().any(next),
+        (SelectorStep::Every, _) => false,
     }
 }
 

@@ -35,7 +35,7 @@ const FATAL_EXIT_CODES: [i32; 5] = [2, 64, 73, 74, 98];
 const LOG_LINES_SHOWN: usize = 5;
 
 /// Supervised processes that are stopped together.
-pub(crate) struct Group {
+pub(crate) struct ProcessGroup {
     members: Vec<RunningMember>,
     stop: CancellationToken,
     supervisors: JoinSet<Result<(), Failure>>,
@@ -55,7 +55,7 @@ impl RunningMember {
     }
 }
 
-impl Group {
+impl ProcessGroup {
     /// Starts every member and keeps each running.
     pub(crate) fn start(program: &Path, members: impl IntoIterator<Item = Member>) -> Self {
         let mut group = Self {
@@ -240,7 +240,7 @@ mod tests {
             directory.path(),
             "echo life; [ -e $DIR/second ] || { touch $DIR/second; exit 1; }; sleep 60",
         );
-        let mut group = Group::start(&program, [member.clone()]);
+        let mut group = ProcessGroup::start(&program, [member.clone()]);
         eventually(|| {
             std::fs::read_to_string(&member.log).is_ok_and(|log| log.matches("life").count() == 2)
         })
@@ -259,7 +259,9 @@ mod tests {
     async fn a_child_that_cannot_start_is_given_up_with_its_last_output() {
         let directory = tempfile::tempdir().unwrap();
         let (program, member) = shell(directory.path(), "echo the port is taken; exit 98");
-        let failure = Group::start(&program, [member]).wait_for_failure().await;
+        let failure = ProcessGroup::start(&program, [member])
+            .wait_for_failure()
+            .await;
         assert!(
             failure.code == 98 && failure.to_string().contains("the port is taken"),
             "{failure}"

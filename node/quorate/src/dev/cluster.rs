@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::defaults;
 use super::layout::Layout;
-use crate::commands::{cluster, instance};
+use crate::commands::machines::{cluster, instance};
 use crate::failure::Failure;
 use crate::response::Requests;
 

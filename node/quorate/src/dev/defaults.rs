@@ -48,6 +48,7 @@ pub(crate) async fn is_dev_without_docker(client: &quorate_client::Client, clust
         return false;
     }
     let runtimes =
-        crate::commands::instance::attribute_values(client, cluster, "quorate.runtime").await;
+        crate::commands::machines::instance::attribute_values(client, cluster, "quorate.runtime")
+            .await;
     !runtimes.is_empty() && runtimes.iter().all(|runtime| runtime == "process")
 }

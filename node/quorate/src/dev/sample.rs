@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::cluster::CLUSTER;
 use super::cluster::until;
-use crate::commands::lb::{self};
+use crate::commands::workloads::lb;
 use crate::failure::{Exit, Failure};
 use crate::render::short;
 use crate::response::Requests;

@@ -8,7 +8,7 @@ use std::path::Path;
 use toml::{Table, Value as Toml};
 
 use super::*;
-use crate::commands::{agent, server};
+use crate::commands::daemons::{agent, server};
 use crate::logging::FILTER_DEFAULT;
 
 #[test]

@@ -157,7 +157,7 @@ fn translate(name: &str, text: &str, settings: &mut Map<String, Value>) -> Resul
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use crate::commands::agent::settings;
+    use crate::commands::daemons::agent::settings;
     use crate::settings::Given;
 
     fn given(text: &str, variables: &[(&str, &str)]) -> (Given, tempfile::NamedTempFile) {

@@ -12,7 +12,7 @@ use super::Member;
 use crate::config::{self, TICK};
 use crate::gauges::PeerGauge;
 use crate::shared::Shared;
-use crate::status::Status;
+use crate::status::RaftStatus;
 
 /// How many consecutive checks, one per second, must find a better leader. The delay allows a clock to be corrected or a node to return.
 const CHECKS: u32 = 3;
@@ -35,7 +35,7 @@ impl Default for Checks {
 
 impl Checks {
     /// On the leader, checks all voters and transfers leadership if another voter is healthier.
-    pub(crate) async fn check(&mut self, shared: &Shared, status: &Status) {
+    pub(crate) async fn check(&mut self, shared: &Shared, status: &RaftStatus) {
         let is_slow = f64::from(u8::from(shared.vitals().has_slow_disk));
         metrics::gauge!("quorate_disk_is_slow").set(is_slow);
         if !status.leadership.is_me {
@@ -86,7 +86,7 @@ impl Shared {
 
 /// The health of the voters, including this one, with clocks as offsets from this node's. A voter that does not answer, or is too old to know the
 /// call, is left out.
-async fn ask(shared: &Shared, status: &Status) -> Vec<NodeHealth> {
+async fn ask(shared: &Shared, status: &RaftStatus) -> Vec<NodeHealth> {
     let voters = status.members.iter();
     let voters = voters.filter(|member| status.voters.contains(&member.node));
     let asked = voters.map(async |member: &Member| {

@@ -11,7 +11,7 @@ use openraft::raft::Precondition;
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use quorate_core::command::NodeChange;
 use quorate_core::ids::{NodeId, RequestId};
-use quorate_core::members::{self, Members, Step};
+use quorate_core::members::{self, Members, MembershipStep};
 use quorate_core::{Command, Item, State};
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -222,20 +222,20 @@ async fn step(shared: &Shared) -> Result<(), WriteError> {
     tracing::info!(?step, "changing the membership");
     let ids = |nodes: BTreeSet<NodeId>| nodes.into_iter().map(|node| node.0).collect();
     match step {
-        Step::HandOver(successors) => {
+        MembershipStep::HandOver(successors) => {
             shared.hand_over(|node| successors.contains(&node)).await;
             Ok(())
         }
-        Step::Vote(voters) => shared.change_voters(&stored, ids(voters)).await,
-        Step::Drop(nodes) => change(ChangeMembers::RemoveNodes(ids(nodes))).await,
-        Step::Learn(node) => {
+        MembershipStep::Vote(voters) => shared.change_voters(&stored, ids(voters)).await,
+        MembershipStep::Drop(nodes) => change(ChangeMembers::RemoveNodes(ids(nodes))).await,
+        MembershipStep::Learn(node) => {
             let addresses = state.node(node).map(addresses_of).unwrap_or_default();
             change(ChangeMembers::AddNodes(BTreeMap::from([(
                 node.0, addresses,
             )])))
             .await
         }
-        Step::Retire(node) => {
+        MembershipStep::Retire(node) => {
             retire(shared, node).await;
             Ok(())
         }

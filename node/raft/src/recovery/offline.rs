@@ -19,7 +19,7 @@ use crate::membership::Member;
 use crate::membership::watermarks::PeerWatermarks;
 use crate::start;
 use crate::start_error::StartError;
-use crate::state_machine::Machine;
+use crate::state_machine::ReplicatedState;
 use crate::status::quorums;
 use crate::storage::guard::{Guard, GuardRecord};
 use crate::storage::log_store::{LogStore, StoreError, lock};
@@ -178,7 +178,7 @@ fn guard_field<T, E: Error + Send + Sync + 'static>(parsed: Result<T, E>) -> Res
 }
 
 /// Applies every entry after the snapshot, and returns the result.
-async fn read_all(mut log: LogStore, mut machine: Machine) -> io::Result<Contents> {
+async fn read_all(mut log: LogStore, mut machine: ReplicatedState) -> io::Result<Contents> {
     let in_snapshot = machine.last();
     let from = in_snapshot.map_or(0, |last| last.index() + 1);
     let mut reader = log.clone();

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use quorate_blobstore::{Bucket, BucketSettings, Directory, Settings, Timing};
+use quorate_blobstore::{Bucket, BucketSettings, Directory, StoreSettings, Timing};
 use quorate_raft::Connect;
 
 use super::{Config, ConfigError};
@@ -87,8 +87,8 @@ impl Config {
         })
     }
 
-    pub(crate) fn blob_settings(&self, connect: Connect) -> Result<Settings, ConfigError> {
-        Ok(Settings {
+    pub(crate) fn blob_settings(&self, connect: Connect) -> Result<StoreSettings, ConfigError> {
+        Ok(StoreSettings {
             directory: self.blob_directory(self.blob_dir()),
             bucket: self.bucket()?,
             connect,

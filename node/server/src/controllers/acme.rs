@@ -14,7 +14,7 @@ use instant_acme::{
     RetryPolicy,
 };
 use parking_lot::Mutex;
-use quorate_controllers::certificates::{AcmeDirectory, Order, Progress};
+use quorate_controllers::certificates::{AcmeDirectory, CertificateOrder, Progress};
 use quorate_controllers::renewal_advice::Advice;
 use quorate_core::Millis;
 use quorate_outbound::{Client, Options};
@@ -43,7 +43,7 @@ type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 /// The pause that the directory's last response asked for, in milliseconds.
 type Pause = Arc<Mutex<Option<u64>>>;
 
-fn challenge_type(order: &Order) -> ChallengeType {
+fn challenge_type(order: &CertificateOrder) -> ChallengeType {
     if order.uses_dns {
         ChallengeType::Dns01
     } else {
@@ -65,7 +65,7 @@ fn without_covered(names: &[String]) -> Vec<String> {
 }
 
 /// Creates the order, and returns the challenges that the proxies have to answer.
-pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
+pub(super) async fn place(keychain: &Keychain, order: &CertificateOrder) -> Progress {
     let pause = Pause::default();
     let work = async {
         let account = account(keychain, order, &pause).await?;
@@ -113,7 +113,7 @@ pub(super) async fn place(keychain: &Keychain, order: &Order) -> Progress {
 async fn new_order(
     account: &Account,
     names: &[Identifier],
-    order: &Order,
+    order: &CertificateOrder,
     pause: &Pause,
 ) -> Outcome<instant_acme::Order> {
     if let Some(current) = identifier(order) {
@@ -126,7 +126,7 @@ async fn new_order(
     Ok(account.new_order(&NewOrder::new(names)).await?)
 }
 
-fn identifier(order: &Order) -> Option<CertificateIdentifier<'static>> {
+fn identifier(order: &CertificateOrder) -> Option<CertificateIdentifier<'static>> {
     let der = CertificateDer::from_pem_slice(order.current.as_ref()?.as_bytes()).ok()?;
     Some(CertificateIdentifier::try_from(&der).ok()?.into_owned())
 }
@@ -136,7 +136,7 @@ fn identifier(order: &Order) -> Option<CertificateIdentifier<'static>> {
 pub(crate) struct Adviser(tokio::sync::Mutex<Option<(AcmeDirectory, Account)>>);
 
 impl Adviser {
-    async fn account(&self, keychain: &Keychain, order: &Order) -> Option<Account> {
+    async fn account(&self, keychain: &Keychain, order: &CertificateOrder) -> Option<Account> {
         let (directory, mut known) = (order.directory.as_ref()?, self.0.lock().await);
         if known.as_ref().is_none_or(|(of, _)| of != directory) {
             let found = account(keychain, order, &Pause::default()).await.ok()?;
@@ -150,7 +150,7 @@ impl Adviser {
 pub(super) async fn ask_advice(
     adviser: &Adviser,
     keychain: &Keychain,
-    order: &Order,
+    order: &CertificateOrder,
 ) -> Option<Advice> {
     let current = identifier(order)?;
     let work = async {
@@ -166,7 +166,7 @@ pub(super) async fn ask_advice(
 }
 
 /// Asks the CA to validate the order at `url` and to issue its certificate.
-pub(super) async fn finish(keychain: &Keychain, order: &Order, url: String) -> Progress {
+pub(super) async fn finish(keychain: &Keychain, order: &CertificateOrder, url: String) -> Progress {
     let pause = Pause::default();
     let work = async {
         let (key, ()) = tokio::join!(
@@ -216,7 +216,7 @@ async fn with_timeout(work: BoxFuture<'_, Outcome<Progress>>, pause: &Pause) -> 
     })
 }
 
-async fn validate(order: &Order, placed: &mut instant_acme::Order) -> Outcome<()> {
+async fn validate(order: &CertificateOrder, placed: &mut instant_acme::Order) -> Outcome<()> {
     let mut authorizations = placed.authorizations();
     while let Some(mut authorization) = authorizations.next().await.transpose()? {
         if authorization.refresh().await?.status == AuthorizationStatus::Pending
@@ -251,7 +251,7 @@ async fn validate(order: &Order, placed: &mut instant_acme::Order) -> Outcome<()
 
 /// Continues from the order's current status (RFC 8555, section 7.1.6), and returns the certificate chain.
 async fn advance(
-    order: &Order,
+    order: &CertificateOrder,
     placed: &mut instant_acme::Order,
     signing_request: &[u8],
 ) -> Outcome<String> {
@@ -320,7 +320,7 @@ fn asked_pause_ms(head: &http::response::Parts) -> Option<u64> {
 }
 
 /// Finds the account, and retries if the nonce is rejected (RFC 8555, section 6.5). The library does this retry for every other request.
-async fn account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
+async fn account(keychain: &Keychain, order: &CertificateOrder, pause: &Pause) -> Outcome<Account> {
     for _ in 0..NONCE_RETRIES {
         match find_account(keychain, order, pause).await {
             Err(error) if error.to_string().contains("error:badNonce") => {}
@@ -331,7 +331,11 @@ async fn account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<A
 }
 
 /// Finds or creates the ACME account. The account's key is derived from the key file, so every leader finds the same account.
-async fn find_account(keychain: &Keychain, order: &Order, pause: &Pause) -> Outcome<Account> {
+async fn find_account(
+    keychain: &Keychain,
+    order: &CertificateOrder,
+    pause: &Pause,
+) -> Outcome<Account> {
     let directory = order
         .directory
         .as_ref()

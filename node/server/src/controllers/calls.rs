@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use quorate_controllers::{Call, Finished};
+use quorate_controllers::{Finished, OutsideCall};
 use tokio::task::{Id, JoinSet};
 
 use super::Runner;
@@ -24,7 +24,7 @@ pub(super) struct Calls {
 
 impl Calls {
     /// Starts `call`, unless `max` calls or a call with the same key are already in flight.
-    pub(super) fn start(&mut self, runner: &Runner, call: Call, term: u64, max: usize) {
+    pub(super) fn start(&mut self, runner: &Runner, call: OutsideCall, term: u64, max: usize) {
         if self.keys.len() < max && self.keys.values().all(|key| key != call.key()) {
             let (runner, key) = (runner.clone(), call.key().to_owned());
             let task = self

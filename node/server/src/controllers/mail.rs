@@ -7,7 +7,7 @@ use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use lettre::message::{Mailbox, SinglePart};
 use lettre::transport::smtp;
 use lettre::{AsyncSmtpTransport, AsyncTransport as _, Message, Tokio1Executor};
-use quorate_controllers::deliveries::Outcome;
+use quorate_controllers::deliveries::DeliveryOutcome;
 use quorate_services::notifications::outgoing::Mail;
 use quorate_services::notifications::settings::MailSecurity;
 
@@ -18,10 +18,10 @@ const NO_RECIPIENT: [&str; 5] = ["5.1.1", "5.1.2", "5.1.3", "5.1.6", "5.1.10"];
 
 type Transport = AsyncSmtpTransport<Tokio1Executor>;
 
-pub(super) async fn send(mail: Mail) -> Outcome {
+pub(super) async fn send(mail: Mail) -> DeliveryOutcome {
     let server = format!("the mail server {}:{}", mail.server.host, mail.server.port);
     match tokio::time::timeout(TIMEOUT, Box::pin(submit(mail))).await {
-        Ok(Ok(())) => Outcome::Delivered,
+        Ok(Ok(())) => DeliveryOutcome::Delivered,
         Ok(Err(error)) => {
             let why = format!("{server}: {error}");
             match error
@@ -29,16 +29,16 @@ pub(super) async fn send(mail: Mail) -> Outcome {
                 .and_then(smtp::Error::status)
                 .map(u16::from)
             {
-                Some(TOO_LARGE) => Outcome::Refused(why),
+                Some(TOO_LARGE) => DeliveryOutcome::Refused(why),
                 Some(500..) if why.split(' ').any(|word| NO_RECIPIENT.contains(&word)) => {
-                    Outcome::Refused(why)
+                    DeliveryOutcome::Refused(why)
                 }
                 // A retry can succeed once the operator has corrected a setting.
-                Some(500..) => Outcome::Failed(why),
-                _ => Outcome::Unavailable(why),
+                Some(500..) => DeliveryOutcome::Failed(why),
+                _ => DeliveryOutcome::Unavailable(why),
             }
         }
-        Err(_) => Outcome::Unavailable(format!(
+        Err(_) => DeliveryOutcome::Unavailable(format!(
             "{server} did not answer within {} s",
             TIMEOUT.as_secs()
         )),

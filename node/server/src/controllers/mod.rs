@@ -16,10 +16,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use quorate_controllers::certificates::Progress;
-use quorate_controllers::deliveries::Outcome;
+use quorate_controllers::deliveries::DeliveryOutcome;
 use quorate_controllers::machines::GroupLimits;
 use quorate_controllers::schedules::Attempt;
-use quorate_controllers::{Call, Finished};
+use quorate_controllers::{Finished, OutsideCall};
 use quorate_proto::monitoring::{NodeReply, SeriesRange};
 use quorate_services::keychain::Keychain;
 use quorate_services::notifications::outgoing::{Outgoing, Rendered};
@@ -44,14 +44,14 @@ pub trait Outside: Send + Sync {
     fn read_series(&self, ranges: Vec<SeriesRange>) -> BoxFuture<'_, Vec<NodeReply>>;
 
     /// Makes a call to an external system. It returns within a few minutes.
-    fn call(&self, call: Call) -> BoxFuture<'_, Finished>;
+    fn call(&self, call: OutsideCall) -> BoxFuture<'_, Finished>;
 
     /// Writes to the audit log.
     fn audit(&self, attempt: &Attempt);
 }
 
 /// The real [`Outside`], which uses the network and the programs of the node's machine.
-pub(crate) struct Machine {
+pub(crate) struct RealOutside {
     pub(crate) executor: Executor,
     pub(crate) keychain: Arc<Keychain>,
     pub(crate) groups: BTreeMap<String, ScalingGroup>,
@@ -59,7 +59,7 @@ pub(crate) struct Machine {
     pub(crate) adviser: acme::Adviser,
 }
 
-impl Machine {
+impl RealOutside {
     async fn send(
         &self,
         mut request: ::http::Request<bytes::Bytes>,
@@ -71,18 +71,18 @@ impl Machine {
         http::send(request, limit).await
     }
 
-    async fn deliver(&self, outgoing: Outgoing) -> Outcome {
+    async fn deliver(&self, outgoing: Outgoing) -> DeliveryOutcome {
         match outgoing.render() {
             Ok(Rendered::Http(request)) => {
-                Outcome::of_http(self.send(request, DELIVERY_TIMEOUT).await)
+                DeliveryOutcome::of_http(self.send(request, DELIVERY_TIMEOUT).await)
             }
             Ok(Rendered::Mail(mail)) => mail::send(mail).await,
-            Err(why) => Outcome::Failed(why),
+            Err(why) => DeliveryOutcome::Failed(why),
         }
     }
 }
 
-impl Outside for Machine {
+impl Outside for RealOutside {
     fn scaling_groups(&self) -> BTreeMap<String, GroupLimits> {
         self.groups
             .iter()
@@ -99,19 +99,19 @@ impl Outside for Machine {
         })
     }
 
-    fn call(&self, call: Call) -> BoxFuture<'_, Finished> {
+    fn call(&self, call: OutsideCall) -> BoxFuture<'_, Finished> {
         Box::pin(async move {
             match call {
-                Call::Http(call) => {
+                OutsideCall::Http(call) => {
                     Finished::Http(call.run, self.send(call.request, RESPONSE_TIMEOUT).await)
                 }
-                Call::Deliver(outgoing) => {
+                OutsideCall::Deliver(outgoing) => {
                     Finished::Delivery(outgoing.id.clone(), Box::pin(self.deliver(*outgoing)).await)
                 }
-                Call::GenerateSigningKey => {
+                OutsideCall::GenerateSigningKey => {
                     Finished::SigningKey(acme::generate_key(Some("RSA_2048".to_owned())).await.ok())
                 }
-                Call::Provider(call) => {
+                OutsideCall::Provider(call) => {
                     let result = match quorate_controllers::machines::setting_of(
                         &self.groups,
                         &call.group,
@@ -124,20 +124,22 @@ impl Outside for Machine {
                     };
                     Finished::Provider(call, result)
                 }
-                Call::Destination(_) => unreachable!("the runner gives this call to the registry"),
-                Call::PlaceOrder(order) => {
+                OutsideCall::Destination(_) => {
+                    unreachable!("the runner gives this call to the registry")
+                }
+                OutsideCall::PlaceOrder(order) => {
                     let progress = acme::place(&self.keychain, &order).await;
                     Finished::Certificate(order, progress)
                 }
-                Call::FinishOrder(order, url) => {
+                OutsideCall::FinishOrder(order, url) => {
                     let progress = acme::finish(&self.keychain, &order, url).await;
                     Finished::Certificate(order, progress)
                 }
-                Call::AskAdvice(order) => {
+                OutsideCall::AskAdvice(order) => {
                     let advice = acme::ask_advice(&self.adviser, &self.keychain, &order).await;
                     Finished::Certificate(order, Progress::Advised(advice))
                 }
-                Call::GenerateKey(order) => {
+                OutsideCall::GenerateKey(order) => {
                     let progress = acme::generate_key(order.key_algorithm.clone())
                         .await
                         .map_or_else(|why| Progress::Failed(why.to_string(), None), Progress::Key);

@@ -24,7 +24,8 @@ use quorate_controllers::services::Services;
 use quorate_controllers::volume_jobs::VolumeJobs;
 use quorate_controllers::volume_schedules::VolumeSchedules;
 use quorate_controllers::{
-    Call, ClockTrust, Controller, EventBatch, Finished, Observations, Query, Step, Wake,
+    ClockTrust, Controller, ControllerStep, EventBatch, Finished, Observations, OutsideCall, Query,
+    Wake,
 };
 use quorate_core::restoration::Mode;
 use quorate_core::{Change, Millis, State};
@@ -132,7 +133,7 @@ impl Runner {
                 .await;
             histogram!("quorate_controller_pass_seconds", "controller" => C::NAME)
                 .record(began.elapsed());
-            let Step {
+            let ControllerStep {
                 commands,
                 calls: wanted,
                 attempts,
@@ -194,8 +195,8 @@ impl Runner {
         sleep(pause.max(Duration::from_millis(gather_ms))).await;
     }
 
-    pub(super) async fn call(&self, call: Call) -> Finished {
-        let Call::Destination(work) = call else {
+    pub(super) async fn call(&self, call: OutsideCall) -> Finished {
+        let OutsideCall::Destination(work) = call else {
             return self.outside.call(call).await;
         };
         if let Some(registry) = self.registry.get() {

@@ -4,7 +4,7 @@
 use quorate_core::balancing::{
     Alias, AppProtocol, CheckFailure, IngressInstance, ProxyRole, ProxyStatus, Target, rows,
 };
-use quorate_core::command::{ProxyReport, Verdict};
+use quorate_core::command::{ProxyReport, TargetVerdict};
 use quorate_core::documents::Document;
 use quorate_core::ids::{InstanceId, SessionId};
 use quorate_core::table::Row;
@@ -173,7 +173,7 @@ pub(super) fn report(
         .iter()
         .filter(|_| recorded.role == ProxyRole::Checker)
         .take(VERDICTS_MAX);
-    let verdicts: Vec<Verdict> = verdicts.map(verdict).collect();
+    let verdicts: Vec<TargetVerdict> = verdicts.map(verdict).collect();
     let confirms = awaited().any(|task| {
         !instance.has_drained(task)
             && task
@@ -198,7 +198,7 @@ pub(super) fn report(
     })
 }
 
-fn verdict(given: &wire::Verdict) -> Verdict {
+fn verdict(given: &wire::Verdict) -> TargetVerdict {
     let failure = || CheckFailure {
         reason: REASONS
             .into_iter()
@@ -208,7 +208,7 @@ fn verdict(given: &wire::Verdict) -> Verdict {
         description: cut(&given.description, TEXT_MAX_CHARS),
         is_unreachable: given.is_unreachable,
     };
-    Verdict {
+    TargetVerdict {
         owner: cut(&given.owner, TEXT_MAX_CHARS),
         group: cut(&given.group, TEXT_MAX_CHARS),
         failure: (!given.reason.is_empty()).then(failure),

@@ -85,7 +85,8 @@ pub(super) async fn enrol(
     let (id, incarnation) = commit(dispatcher, command, new.id, deadline).await?;
     // This node may have been behind when it checked first.
     check_own(dispatcher, key, new.id, id)?;
-    let activation = quorate_services::restoration::activation(&dispatcher.consensus.state(), id);
+    let activation =
+        quorate_services::lifecycle::restoration::activation(&dispatcher.consensus.state(), id);
     commit_any(dispatcher, Vec::from_iter(activation), deadline).await?;
     Ok(Enrolled {
         is_certified: key.is_some(),

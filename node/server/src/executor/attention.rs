@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_services::Operation;
-use quorate_services::attention::{self, Kind};
+use quorate_services::health::attention::{self, SubjectKind};
 use tokio::time::{Instant, sleep};
 
 use super::{Executor, Request, Response, nodes};
@@ -51,12 +51,12 @@ impl Executor {
         let mut unreadable = BTreeSet::new();
         loop {
             if let Some(items) = self.attention().await {
-                for item in items.iter().filter(|item| item.kind == Kind::Record) {
+                for item in items.iter().filter(|item| item.kind == SubjectKind::Record) {
                     if unreadable.insert(item.name.clone()) {
                         tracing::error!(record = item.name, "{}", item.condition.detail);
                     }
                 }
-                for kind in Kind::ALL {
+                for kind in SubjectKind::ALL {
                     let count = items.iter().filter(|item| item.kind == kind).count();
                     metrics::gauge!("quorate_attention_items", "kind" => kind.as_str())
                         .set(count as f64);

@@ -115,8 +115,8 @@ pub struct Executor {
     caught_up_term: Arc<AtomicU64>,
     rights: Arc<RightsCache>,
     pub(crate) tls_names: Arc<OnceLock<Vec<String>>>,
-    checked_rows: Arc<quorate_services::attention::rows::Checked>,
-    pub(crate) providers: Arc<crate::oidc::Providers>,
+    checked_rows: Arc<quorate_services::health::attention::rows::Checked>,
+    pub(crate) providers: Arc<crate::security::oidc::Providers>,
     security: Arc<OnceLock<Arc<Security>>>,
     monitor: Arc<OnceLock<Arc<Monitor>>>,
     /// Held by a write that could remove the last administrator. True if the outcome of the previous one is unknown.

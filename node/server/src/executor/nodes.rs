@@ -13,7 +13,7 @@ use quorate_operations::admin;
 use quorate_proto::peer::relay_client::RelayClient;
 use quorate_proto::peer::{StatusReply, StatusRequest};
 use quorate_raft::{Consensus, Member};
-use quorate_services::attention::NodeReport;
+use quorate_services::health::attention::NodeReport;
 use quorate_services::json_body;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout, timeout_at};

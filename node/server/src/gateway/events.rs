@@ -10,7 +10,7 @@ use futures::StreamExt as _;
 use futures::stream::{BoxStream, unfold};
 use quorate_aws::exception::{self, Exception};
 use quorate_core::ArnScope;
-use quorate_core::events::{Kind, Point};
+use quorate_core::events::{EventKind, Point};
 use quorate_core::ids::ClusterName;
 use quorate_raft::{Events, Gap, SequencedEvent};
 use quorate_services::ecs::event_line;
@@ -31,7 +31,7 @@ pub struct WatchRequest {
     /// Events of this cluster only, by name or ARN.
     pub cluster: Option<String>,
     /// Events of this kind only.
-    pub kind: Option<Kind>,
+    pub kind: Option<EventKind>,
     /// Whether the stream waits for new events. If false, it ends after the existing events.
     pub follows: bool,
     /// The deadline for opening the stream.
@@ -55,7 +55,7 @@ struct Watch {
     end: watch::Receiver<Point>,
     arn_scope: Arc<ArnScope>,
     cluster: Option<ClusterName>,
-    kind: Option<Kind>,
+    kind: Option<EventKind>,
     /// The cursor after the last event that was delivered or filtered out.
     at: Point,
     /// The cursor at which the stream ends. `None` if it follows new events.
@@ -75,7 +75,7 @@ pub enum WatchItem {
         /// The cursor after this event.
         point: Point,
         /// The event's kind.
-        kind: Kind,
+        kind: EventKind,
         /// EventBridge's JSON, on one line.
         body: Bytes,
     },

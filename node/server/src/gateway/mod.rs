@@ -30,7 +30,7 @@ use quorate_services::account_aliases::AccountAliases;
 use quorate_services::admin::key_times::is_expired;
 use quorate_services::keychain::Keychain;
 use quorate_services::sts::Session;
-use quorate_services::{Caller, Handler, Kind, Operation};
+use quorate_services::{Caller, Handler, Operation, OperationKind};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -200,14 +200,14 @@ impl Gateway {
     }
 
     /// The error for callers that still wait when this node's consensus stops, as after a disk failure.
-    async fn shutdown_error(&self, kind: Kind) -> Exception {
+    async fn shutdown_error(&self, kind: OperationKind) -> Exception {
         let reason = self.consensus.stopped().await;
         sleep(LAST_ANSWERS).await;
         let outcome = match kind {
-            Kind::Write => {
+            OperationKind::Write => {
                 ", and the outcome is unknown. Trying again at another node with the same clientToken is safe"
             }
-            Kind::Here | Kind::Read => "; try another node",
+            OperationKind::Here | OperationKind::Read => "; try another node",
         };
         Exception::server(format!(
             "This node is shutting down{outcome}. Reason: {reason}"
@@ -228,12 +228,12 @@ impl Gateway {
             )));
         }
         match kind {
-            Kind::Here => self.here(operation, call).await,
-            Kind::Read => {
+            OperationKind::Here => self.here(operation, call).await,
+            OperationKind::Read => {
                 self.barrier(call.deadline).await?;
                 self.here(operation, call).await
             }
-            Kind::Write => {
+            OperationKind::Write => {
                 let room = self.writes.try_acquire();
                 let _room = room.map_err(|_| Exception::throttled())?;
                 self.check_all_nodes_know(operation, call).await?;

@@ -10,7 +10,7 @@ use quorate_proto::peer::{
     Answers, Calls, JoinReply, JoinRequest, StatusReply, StatusRequest, SubmitReply, SubmitRequest,
 };
 use quorate_raft::Member;
-use quorate_services::{Caller, Kind};
+use quorate_services::{Caller, OperationKind};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Request as Message, Response, Status, Streaming};
@@ -99,7 +99,7 @@ fn execute(
 async fn execute_as_leader(gateway: &Gateway, submitted: SubmitRequest) -> SubmitReply {
     let operation = quorate_services::find(&submitted.service, &submitted.operation)
         .ok()
-        .filter(|operation| operation.kind() == Kind::Write);
+        .filter(|operation| operation.kind() == OperationKind::Write);
     let Some(operation) = operation else {
         tracing::debug!(
             operation = submitted.operation,

@@ -22,7 +22,7 @@ impl ApiService {
             &by.access_key_id,
             &by.context,
         );
-        let revoked = crate::revocation::until_revoked(consensus, credential);
+        let revoked = crate::security::revocation::until_revoked(consensus, credential);
         response.map(|body| ResponseBody::Until(Box::new(body), Box::pin(revoked)))
     }
 }

@@ -14,7 +14,7 @@ use http::{Method, Response};
 use percent_encoding::percent_decode_str;
 use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::{canonical_path, single};
-use quorate_core::events::{Kind, Point};
+use quorate_core::events::{EventKind, Point};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ fn quiet(point: Point) -> Bytes {
     format!(": quorate\nid: {point}\n\n").into()
 }
 
-fn event(point: Point, kind: Kind, body: &[u8]) -> Bytes {
+fn event(point: Point, kind: EventKind, body: &[u8]) -> Bytes {
     let head = format!("id: {point}\nevent: {}\ndata: ", kind.as_str());
     [head.as_bytes(), body, b"\n\n"].concat().into()
 }
@@ -180,8 +180,8 @@ fn point(text: &str) -> Result<Point, Exception> {
     point.map_err(|error| Exception::invalid_parameter(format!("{text}: {error}.")))
 }
 
-fn kind(text: &str) -> Result<Kind, Exception> {
-    Kind::parse(text).ok_or_else(|| {
+fn kind(text: &str) -> Result<EventKind, Exception> {
+    EventKind::parse(text).ok_or_else(|| {
         Exception::invalid_parameter(format!(
             "Invalid type {text}. Use task, instance, service, deployment or fleet."
         ))

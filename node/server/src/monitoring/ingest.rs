@@ -10,7 +10,7 @@ use quorate_logstore::{BlockBuilder, Line, check_block};
 use quorate_proto::monitoring::node_request::Kind;
 use quorate_proto::monitoring::{Block, Shipment, Source};
 use quorate_services::TaskRoles;
-use quorate_services::logs::{Destination, MissingGroup, metric_filters};
+use quorate_services::logs::{LogDestination, MissingGroup, metric_filters};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -23,7 +23,7 @@ const CONSENSUS_WAIT: Duration = Duration::from_secs(5);
 
 /// Caches each container's log destination, by instance, task and container. An entry is valid for one revision of the state's
 /// table, which holds the groups, streams and policies.
-pub(super) type Destinations = BTreeMap<(InstanceId, String, String), (u64, Destination)>;
+pub(super) type Destinations = BTreeMap<(InstanceId, String, String), (u64, LogDestination)>;
 
 impl Monitor {
     pub(super) async fn ingest(
@@ -35,7 +35,7 @@ impl Monitor {
         for mut block in blocks {
             let (header, claimed) =
                 check_block(&block).map_err(|error| Status::invalid_argument(error.to_string()))?;
-            let Destination { source, notice } = self
+            let LogDestination { source, notice } = self
                 .destination(instance, claimed, header.first_seq == 0, &mut is_current)
                 .await?;
             let header = block.header.get_or_insert_default();
@@ -70,15 +70,15 @@ impl Monitor {
         claimed: &Source,
         is_first: bool,
         is_current: &mut bool,
-    ) -> Result<Destination, Status> {
+    ) -> Result<LogDestination, Status> {
         let key = (id, claimed.task.clone(), claimed.container.clone());
         let previous = self.destinations.lock().get(&key).cloned();
-        let finish = |found: Destination| {
+        let finish = |found: LogDestination| {
             let needs_delivery = is_first
                 || previous
                     .as_ref()
                     .is_some_and(|(_, old)| old.source.group != found.source.group);
-            Destination {
+            LogDestination {
                 notice: found.notice.filter(|_| needs_delivery),
                 ..found
             }
@@ -106,7 +106,7 @@ impl Monitor {
             let instance = state
                 .instance(&id)
                 .ok_or_else(|| unavailable("the instance is not registered"))?;
-            match Destination::of(roles, instance, claimed, is_first, &request.to_string()) {
+            match LogDestination::of(roles, instance, claimed, is_first, &request.to_string()) {
                 Ok(destination) => {
                     let mut known = self.destinations.lock();
                     if known.len() >= DESTINATIONS_MAX {

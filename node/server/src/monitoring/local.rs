@@ -116,7 +116,8 @@ impl Monitor {
             Kind::Audit(query) => reply.audit_lines = self.search_own_audit_log(query).await?,
             // Only in a closed cluster is the caller known to be a node.
             Kind::AddKeys(_)
-                if !quorate_services::security::Settings::of(&self.consensus.state()).is_closed =>
+                if !quorate_services::security::SecuritySettings::of(&self.consensus.state())
+                    .is_closed =>
             {
                 return Err(Status::permission_denied(
                     "the cluster is not closed; run `quorate secure` first",

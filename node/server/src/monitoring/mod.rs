@@ -46,7 +46,7 @@ const APPENDS_AT_ONCE: usize = 2;
 const API_CALLS_AT_ONCE: usize = 64;
 
 /// The settings of logs and metrics.
-pub(crate) struct Settings {
+pub(crate) struct MonitoringSettings {
     pub(crate) directory: PathBuf,
     pub(crate) limit_bytes: u64,
     /// Where the audit log is.
@@ -60,7 +60,7 @@ pub(crate) struct Settings {
 /// This node's log store, metric series and exec sessions.
 pub struct Monitor {
     consensus: Consensus,
-    settings: Settings,
+    settings: MonitoringSettings,
     runtime: Handle,
     /// Cancelled when the node closes its last listener.
     stop: CancellationToken,
@@ -95,7 +95,7 @@ impl Monitor {
     /// Creates the monitor. Its work will run on the caller's runtime.
     pub(crate) fn new(
         consensus: Consensus,
-        settings: Settings,
+        settings: MonitoringSettings,
         stop: CancellationToken,
     ) -> Arc<Self> {
         Arc::new(Self {

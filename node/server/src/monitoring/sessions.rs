@@ -236,7 +236,7 @@ impl Monitor {
 
     /// Completes when the credentials that obtained the grant are revoked.
     pub(crate) fn until_revoked(&self, grant: &Grant) -> impl Future<Output = ()> + use<> {
-        crate::revocation::until_revoked(self.consensus.clone(), grant.credential.clone())
+        crate::security::revocation::until_revoked(self.consensus.clone(), grant.credential.clone())
     }
 
     /// Asks the task's agent to attach, and waits until it does. The error text is shown to the user.

@@ -22,7 +22,7 @@ use quorate_services::{Caller, Operation};
 use tokio::time::timeout;
 
 use super::Registry;
-use crate::destination::{SMALL_FILE_MAX_BYTES, Store, if_present};
+use crate::backups::destination::{DestinationClient, SMALL_FILE_MAX_BYTES, if_present};
 use crate::executor::Request;
 
 /// The timeout of work that an API caller waits for.
@@ -38,18 +38,18 @@ const SNAPSHOTS_KEPT: usize = 100_000;
 #[derive(Default)]
 pub(super) struct Destinations {
     /// The clients of recently used destinations. Each client keeps its connections open.
-    stores: Mutex<Vec<(Address, Arc<Store>)>>,
+    stores: Mutex<Vec<(Address, Arc<DestinationClient>)>>,
     /// The decoded snapshots, by their paths. A snapshot never changes.
     snapshots: Mutex<BTreeMap<String, Backup>>,
 }
 
 impl Destinations {
-    pub(super) fn open(&self, address: &Address) -> io::Result<Arc<Store>> {
+    pub(super) fn open(&self, address: &Address) -> io::Result<Arc<DestinationClient>> {
         let mut stores = self.stores.lock();
         if let Some((_, store)) = stores.iter().find(|it| it.0 == *address) {
             return Ok(Arc::clone(store));
         }
-        let store = Arc::new(Store::open(address)?);
+        let store = Arc::new(DestinationClient::open(address)?);
         stores.insert(0, (address.clone(), Arc::clone(&store)));
         stores.truncate(STORES_KEPT);
         Ok(store)
@@ -58,7 +58,7 @@ impl Destinations {
     /// Reads and decodes a restic snapshot. Returns `None` if the file is gone, is damaged, or was not written by a backup job.
     async fn snapshot(
         &self,
-        store: &Store,
+        store: &DestinationClient,
         path: String,
         password: &str,
     ) -> io::Result<Option<Backup>> {
@@ -101,7 +101,11 @@ impl Registry {
         }
     }
 
-    pub(super) fn open_destination(&self, state: &State, name: &str) -> io::Result<Arc<Store>> {
+    pub(super) fn open_destination(
+        &self,
+        state: &State,
+        name: &str,
+    ) -> io::Result<Arc<DestinationClient>> {
         let row = Record::<Destination>::get(state, name)
             .ok_or_else(|| io::Error::other(format!("there is no destination {name}")))?;
         self.destinations
@@ -199,7 +203,7 @@ impl Registry {
     /// Lists a repository's snapshots. Returns `None` if the repository belongs to a deployment with another key file.
     async fn list_snapshots(
         &self,
-        store: &Store,
+        store: &DestinationClient,
         repository: Descriptor,
         known: &Volume,
     ) -> io::Result<Option<Listed>> {

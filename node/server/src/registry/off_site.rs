@@ -22,11 +22,11 @@ use sha2::{Digest as _, Sha256};
 
 use super::Registry;
 use super::repositories::stored_path;
-use crate::destination::off_site::{
-    Entry, FORMAT, Manifest, PART_BYTES, TOP, decrypt, encrypt, folder_of, image_parts, kept,
-    volume_blobs,
+use crate::backups::destination::off_site::{
+    FORMAT, Manifest, OffSiteEntry, PART_BYTES, TOP, decrypt, encrypt, folder_of, image_parts,
+    kept, volume_blobs,
 };
-use crate::destination::{Store, blocking, if_present, io_error, is_intact};
+use crate::backups::destination::{DestinationClient, blocking, if_present, io_error, is_intact};
 
 /// Each file is read back and verified once in this period. The hash of its path determines when.
 const VERIFY_EVERY_MS: u64 = 30 * 86_400_000;
@@ -38,7 +38,7 @@ const GRACE_MS: u64 = 7 * 86_400_000;
 /// The state of one attempt to send an off-site backup.
 struct Sender<'a> {
     registry: &'a Registry,
-    store: Arc<Store>,
+    store: Arc<DestinationClient>,
     keychain: Arc<Keychain>,
     state: &'a State,
     settings: &'a OffSite,
@@ -137,7 +137,7 @@ impl Sender<'_> {
                 .iter()
                 .map(|name| format!("the image {name} is missing or damaged on the nodes")),
         );
-        let entry = Entry::new(
+        let entry = OffSiteEntry::new(
             &self.folder,
             self.now,
             self.state.applied_index(),
@@ -333,7 +333,7 @@ impl Sender<'_> {
         Ok(true)
     }
 
-    async fn send_state(&mut self, backup: Backup, entry: &Entry) -> io::Result<()> {
+    async fn send_state(&mut self, backup: Backup, entry: &OffSiteEntry) -> io::Result<()> {
         let file = blocking(move || {
             let mut file = Vec::new();
             backup.write(&mut file).map(|_| Bytes::from(file))

@@ -23,14 +23,14 @@ use quorate_services::volumes::repository::{
     CONFIG, DAMAGED, DIRECTORIES, LOCKS, Location, Read, StoredFiles, check_room, damaged_path,
     layout,
 };
-use quorate_services::volumes::rows::Phase;
-use quorate_services::volumes::steps::{self, Access};
+use quorate_services::volumes::rows::JobPhase;
+use quorate_services::volumes::steps::{self, RepositoryAccess};
 use quorate_services::{Caller, Operation};
 use tonic::{Code, Request, Response, Status};
 
 use super::{Registry, exception};
-use crate::destination::{
-    FILE_MAX_BYTES, Store, TRANSIENT, blocking, if_present, io_error, is_intact,
+use crate::backups::destination::{
+    DestinationClient, FILE_MAX_BYTES, TRANSIENT, blocking, if_present, io_error, is_intact,
 };
 use crate::security::Connection;
 
@@ -69,7 +69,11 @@ fn no_such_path() -> Status {
 
 impl Repositories {
     /// The agent's access according to `state`, which may be stale.
-    fn known_access(&self, state: &State, request: &Request<RepositoryFile>) -> Option<Access> {
+    fn known_access(
+        &self,
+        state: &State,
+        request: &Request<RepositoryFile>,
+    ) -> Option<RepositoryAccess> {
         let machine = Machine::find(state, &Connection::key(request)?.fingerprint())
             .filter(|it| !it.is_revoked(state))?;
         steps::access(
@@ -84,8 +88,8 @@ impl Repositories {
     async fn access(
         &self,
         request: &Request<RepositoryFile>,
-        is_allowed: fn(&Access, &str) -> bool,
-    ) -> Result<Access, Status> {
+        is_allowed: fn(&RepositoryAccess, &str) -> bool,
+    ) -> Result<RepositoryAccess, Status> {
         let state = self.registry.current_state().await.map_err(status)?;
         self.known_access(&state, request)
             .filter(|access| is_allowed(access, &request.get_ref().path))
@@ -141,7 +145,7 @@ impl VolumeRepositories for Repositories {
     async fn read(&self, request: Request<RepositoryFile>) -> Reply<RepositoryData> {
         let file = request.get_ref();
         let state = self.registry.consensus.state();
-        let is_known = |access: &Access| !matches!(&access.location, Location::BlobStore(files) if files.get(&state, &file.path).is_none());
+        let is_known = |access: &RepositoryAccess| !matches!(&access.location, Location::BlobStore(files) if files.get(&state, &file.path).is_none());
         let access = match self.known_access(&state, &request).filter(is_known) {
             Some(known) => known,
             None => self.access(&request, |_, _| true).await?,
@@ -159,7 +163,9 @@ impl VolumeRepositories for Repositories {
     }
 
     async fn write(&self, request: Request<RepositoryFile>) -> Reply<RepositoryData> {
-        let access = self.access(&request, Access::allows_writing).await?;
+        let access = self
+            .access(&request, RepositoryAccess::allows_writing)
+            .await?;
         let registry = &self.registry;
         let RepositoryFile { path, data, .. } = request.into_inner();
         layout(&path).ok_or_else(no_such_path)?;
@@ -171,7 +177,7 @@ impl VolumeRepositories for Repositories {
                         .map_err(|_| no_such_path())?,
                     None => sha256(&data),
                 };
-                if access.phase != Phase::Pruning {
+                if access.phase != JobPhase::Pruning {
                     check_room(&registry.consensus.state(), files, data.len() as u64)
                         .map_err(Status::resource_exhausted)?;
                     registry
@@ -203,7 +209,7 @@ impl VolumeRepositories for Repositories {
 
     async fn remove(&self, request: Request<RepositoryFile>) -> Reply<RepositoryData> {
         let location = self
-            .access(&request, Access::allows_removing)
+            .access(&request, RepositoryAccess::allows_removing)
             .await?
             .location;
         let path = &request.get_ref().path;
@@ -236,7 +242,7 @@ impl VolumeRepositories for Repositories {
     }
 
     async fn set_aside(&self, request: Request<RepositoryFile>) -> Reply<FileCheck> {
-        let is_content = |_: &Access, path: &str| {
+        let is_content = |_: &RepositoryAccess, path: &str| {
             path.split_once('/')
                 .is_some_and(|(directory, _)| DIRECTORIES.contains(&directory))
         };
@@ -258,7 +264,7 @@ impl Registry {
         address: &Address,
         repository: &str,
         path: &str,
-    ) -> io::Result<Arc<Store>> {
+    ) -> io::Result<Arc<DestinationClient>> {
         let store = self.destinations.open(address)?;
         if let Address::Directory(root) = address
             && path != CONFIG
@@ -332,7 +338,11 @@ impl Registry {
     }
 
     /// Returns whether the file is damaged. The node decides that, so that no agent can take an intact file out of a repository.
-    async fn set_aside_if_damaged(&self, access: &Access, path: &str) -> io::Result<bool> {
+    async fn set_aside_if_damaged(
+        &self,
+        access: &RepositoryAccess,
+        path: &str,
+    ) -> io::Result<bool> {
         let Some((false, data)) = if_present(self.read_checked(&access.location, path).await)?
         else {
             return Ok(false);

@@ -8,7 +8,9 @@ mod audit;
 mod limiter;
 mod listener;
 mod monitor;
+pub(crate) mod oidc;
 mod peers;
+pub(crate) mod revocation;
 pub(crate) mod store;
 
 use std::collections::{BTreeMap, BTreeSet};

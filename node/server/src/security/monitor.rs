@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_raft::{Connect, Consensus};
-use quorate_services::security::Settings;
+use quorate_services::security::SecuritySettings;
 use tokio::time::sleep;
 
 use super::{Current, Security, listener, store};
@@ -58,7 +58,7 @@ impl Security {
     /// when they are due.
     pub(crate) fn follow(&self, consensus: &Consensus) {
         let (state, mut next) = (consensus.state(), Current::clone(&self.current()));
-        let settings = Settings::of(&state);
+        let settings = SecuritySettings::of(&state);
         let is_newer = settings.revision > next.stored.settings.revision;
         let is_reissued = is_newer || clock::wall().0.abs_diff(next.issued_at.0) > RENEW_AFTER_MS;
         if is_newer {

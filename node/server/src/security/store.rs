@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate_pki::Authorities;
 use quorate_services::keychain::{remove_secret, write_secret};
-use quorate_services::security::Settings;
+use quorate_services::security::SecuritySettings;
 use serde::{Deserialize, Serialize};
 
 use crate::files::{Files as _, Fs};
@@ -18,7 +18,7 @@ pub(crate) const BUNDLE: &str = "ca.pem";
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Stored {
-    pub(crate) settings: Settings,
+    pub(crate) settings: SecuritySettings,
     /// Every member has completed a TLS handshake with this node.
     pub(crate) has_verified_nodes: bool,
 }

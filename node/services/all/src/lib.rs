@@ -4,34 +4,28 @@
 //! [`Intent`], which the server commits, and then renders the [`Outcome`]. Start with `registry.rs`.
 
 pub mod admin;
-pub mod alerts;
-pub mod attention;
+pub mod apps;
 pub mod check;
-pub mod defaults;
 mod ecs_operations;
-mod express;
 #[expect(
     missing_docs,
     reason = "items are public for the controller and the dispatcher"
 )]
 pub mod fis;
-mod image_pins;
-mod ingress;
+pub mod health;
 pub mod launch;
-pub mod migration;
-pub mod projects;
+pub mod lifecycle;
 mod registry;
-pub mod restoration;
-mod steps;
-mod task_schedules;
 
-pub use express::secrets::launch_secrets_prefix;
+pub use apps::express::secrets::launch_secrets_prefix;
 pub use quorate_services_automation::{automation, events, scheduler};
 pub use quorate_services_base::context::{Caller, Context, Failure, Intent, Outcome, json_body};
-pub use quorate_services_base::operation::{Handler, Kind, MonitoringFn, Operation, ReadFn};
+pub use quorate_services_base::operation::{
+    Handler, MonitoringFn, Operation, OperationKind, ReadFn,
+};
+pub use quorate_services_base::shared_rows::{account_aliases, blobs};
 pub use quorate_services_base::{
-    access, account_aliases, blobs, identity, keychain, monitoring, outbound, quotas, records,
-    request,
+    access, identity, keychain, monitoring, outbound, quotas, records, request,
 };
 pub use quorate_services_ecs::{auto_scaling, ecs, fleet};
 pub use quorate_services_identity::iam::task_roles::TaskRoles;

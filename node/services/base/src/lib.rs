@@ -12,31 +12,21 @@
 )]
 
 pub mod access;
-pub mod account_aliases;
-pub mod backup_destination;
-pub mod blobs;
-pub mod clusters;
 pub mod condition;
 pub mod context;
+pub mod ecs_state;
 pub mod entropy;
 pub mod identity;
-pub mod image_rows;
-pub mod instances;
 pub mod json;
 pub mod keychain;
-pub mod machines;
 pub mod monitoring;
-pub mod notification_settings;
 pub mod operation;
 pub mod outbound;
 pub mod ownership;
 pub mod quotas;
-pub mod recipients;
 pub mod records;
 pub mod request;
 pub mod schedule_expression;
-pub mod security_settings;
-pub mod stable_addresses;
+pub mod shared_rows;
 pub mod tags;
-pub mod task_interface;
 pub mod typed;

@@ -116,7 +116,7 @@ pub enum Handler {
 
 /// Which node must handle a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum OperationKind {
     /// Any node, after a read barrier.
     Read,
     /// The leader.
@@ -254,16 +254,16 @@ impl Operation {
 
     /// Which node has to answer.
     #[must_use]
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> OperationKind {
         match self.handler {
             Handler::Read(_)
             | Handler::ExpensiveRead(_)
             | Handler::Monitoring(_)
             | Handler::Manifests
             | Handler::WebIdentity
-            | Handler::Attention => Kind::Read,
-            Handler::Write(..) | Handler::Membership(..) => Kind::Write,
-            Handler::Local(_) | Handler::Nodes | Handler::Upgrade => Kind::Here,
+            | Handler::Attention => OperationKind::Read,
+            Handler::Write(..) | Handler::Membership(..) => OperationKind::Write,
+            Handler::Local(_) | Handler::Nodes | Handler::Upgrade => OperationKind::Here,
         }
     }
 }

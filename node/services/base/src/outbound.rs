@@ -11,7 +11,7 @@ use quorate_core::State;
 
 use crate::access::Subject;
 use crate::context::Context;
-use crate::notification_settings::Settings;
+use crate::shared_rows::notification_settings::NotificationSettings;
 
 /// The default ports of nodes and agents.
 const DEFAULT_PORTS: RangeInclusive<u16> = 6570..=6579;
@@ -36,7 +36,7 @@ impl Guard {
             Some((literal(host), port.parse().ok()?))
         });
         Self {
-            allowed: Settings::of(state).allowed_addresses,
+            allowed: NotificationSettings::of(state).allowed_addresses,
             own: own.collect(),
         }
     }

@@ -17,8 +17,8 @@ use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
 use crate::access::{Need, Subject, check};
 use crate::context::{Context, Intent};
 use crate::identity::rows::{Entity, EntityKind, last_name};
-use crate::image_rows::Repository;
 use crate::records::Record;
+use crate::shared_rows::image_rows::Repository;
 
 /// The condition key with the name of the cluster that owns a resource.
 pub const OWNER_KEY: &str = "quorate:Owner";

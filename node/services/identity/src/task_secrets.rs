@@ -3,8 +3,8 @@
 use quorate_aws::exception::Exception;
 use quorate_core::{ArnScope, State};
 use quorate_services_base::access::Need;
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::keychain::Keychain;
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 
 use crate::kms::decryption::Protected;
 use crate::{secrets, ssm};

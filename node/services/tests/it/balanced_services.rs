@@ -1,7 +1,7 @@
 //! Services behind load balancers: what is checked, and how traffic shifts change listeners.
 
 use quorate_core::balancing::{ProxyRole, ProxyStatus};
-use quorate_core::command::{ProxyAssignment, ProxyReport, Verdict};
+use quorate_core::command::{ProxyAssignment, ProxyReport, TargetVerdict};
 
 use super::*;
 
@@ -44,7 +44,7 @@ impl Shop {
             self.api.wait(1);
             self.api.settle_tasks();
             let verdicts = self.api.state.tasks().flat_map(|task| {
-                task.target_healths().map(|(group, _)| Verdict {
+                task.target_healths().map(|(group, _)| TargetVerdict {
                     owner: task.id.to_string(),
                     group: group.to_owned(),
                     failure: None,

@@ -323,12 +323,16 @@ fn the_cluster_s_ca_issues_at_once_renews_in_time_and_never_for_a_node_s_name() 
         "DNS"
     );
     let day = |days: u64| Millis(days * 86_400_000);
-    assert!(quorate_controllers::certificates::Order::due(&api.state, day(240)).is_empty());
-    let renewal = quorate_controllers::certificates::Order::due(&api.state, day(250))[0]
+    assert!(
+        quorate_controllers::certificates::CertificateOrder::due(&api.state, day(240)).is_empty()
+    );
+    let renewal = quorate_controllers::certificates::CertificateOrder::due(&api.state, day(250))[0]
         .renew(&api.state, &api.keychain, day(250))
         .unwrap();
     api.apply(renewal).unwrap();
-    assert!(quorate_controllers::certificates::Order::due(&api.state, day(480)).is_empty());
+    assert!(
+        quorate_controllers::certificates::CertificateOrder::due(&api.state, day(480)).is_empty()
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@ use quorate_core::ids::NodeId;
 use serde_json::json;
 
 use super::TestApi;
-use quorate_services::security::Settings;
+use quorate_services::security::SecuritySettings;
 
 #[test]
 fn a_token_counts_each_key_once_and_is_not_stored() {
@@ -41,7 +41,7 @@ fn a_token_counts_each_key_once_and_is_not_stored() {
 fn a_rotation_needs_every_node_and_ends_the_trust_in_the_old_ca() {
     let mut api = TestApi::new();
     let trusted = |api: &TestApi| {
-        Settings::of(&api.state)
+        SecuritySettings::of(&api.state)
             .authorities(&api.keychain)
             .unwrap()
             .trusted_fingerprints()

@@ -17,8 +17,8 @@ fn note(operation: &'static str) -> (&'static str, String) {
                 .to_owned(),
         ),
         Ok(row) => match row.kind() {
-            Kind::Write => ("works", "answered by the leader".to_owned()),
-            Kind::Read | Kind::Here => ("works", "answered by any node".to_owned()),
+            OperationKind::Write => ("works", "answered by the leader".to_owned()),
+            OperationKind::Read | OperationKind::Here => ("works", "answered by any node".to_owned()),
         },
         Err(exception) => ("refuses", exception.to_string()),
     }

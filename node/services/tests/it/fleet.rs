@@ -8,7 +8,7 @@ use super::*;
 use super::{items, text};
 use quorate_controllers::machines::{self, GroupLimits, Machines, ProviderCall};
 use quorate_controllers::rolls::Rolls;
-use quorate_controllers::{Call, Controller as _, Observations};
+use quorate_controllers::{Controller as _, Observations, OutsideCall};
 use quorate_services::fleet::hooks;
 
 const LIMITS: GroupLimits = GroupLimits {
@@ -63,7 +63,7 @@ impl TestApi {
             if decisions.commands.is_empty() {
                 self.snapshot();
                 let to_provider = |call| match call {
-                    Call::Provider(call) => call,
+                    OutsideCall::Provider(call) => call,
                     _ => panic!("only the provider is called"),
                 };
                 return decisions.calls.into_iter().map(to_provider).collect();

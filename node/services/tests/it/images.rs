@@ -99,11 +99,11 @@ fn decide_once(api: &TestApi) -> Vec<Command> {
     step(api).commands
 }
 
-fn step(api: &TestApi) -> quorate_controllers::Step {
+fn step(api: &TestApi) -> quorate_controllers::ControllerStep {
     step_of(&mut Images::default(), api)
 }
 
-fn step_of(controller: &mut Images, api: &TestApi) -> quorate_controllers::Step {
+fn step_of(controller: &mut Images, api: &TestApi) -> quorate_controllers::ControllerStep {
     controller.reconcile(
         &api.context(find("ecr", "PutImage").unwrap()),
         Observations::default(),

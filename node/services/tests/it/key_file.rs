@@ -1,6 +1,6 @@
 //! Rotation of the key file.
 
-use quorate_services::security::Settings;
+use quorate_services::security::SecuritySettings;
 
 use super::TestApi;
 use super::*;
@@ -41,7 +41,7 @@ fn the_old_key_opens_nothing_new_and_its_tokens_end() {
         api.own("UseKey", json!({"fingerprint": old.fingerprint()}))
             .is_err()
     );
-    let settings = Settings::of(&api.state);
+    let settings = SecuritySettings::of(&api.state);
     assert!(settings.select_key(&old).is_err());
     api.keychain = Keychain::load(&path).unwrap();
     settings.select_key(&api.keychain).unwrap();
@@ -111,7 +111,9 @@ fn a_replaced_key_makes_only_what_a_task_of_that_time_was_given() {
         )
     });
     api.own_ok("UseKey", json!({"fingerprint": new}));
-    Settings::of(&api.state).select_key(&api.keychain).unwrap();
+    SecuritySettings::of(&api.state)
+        .select_key(&api.keychain)
+        .unwrap();
     let later = run(&mut api);
 
     let accepts = |session: &Session, keychain: &Keychain| {

@@ -5,7 +5,7 @@ use quorate_proto::monitoring::Source;
 
 use super::*;
 use super::{items, text};
-use quorate_services::logs::{Destination, MissingGroup};
+use quorate_services::logs::{LogDestination, MissingGroup};
 use quorate_services::monitoring::Monitoring as _;
 
 const DAY_MS: u64 = 86_400_000;
@@ -197,7 +197,7 @@ fn bad_input_gets_the_errors_of_cloudwatch() {
 }
 
 /// Runs a task of `web` with these options, and returns where its output goes.
-fn destination(api: &mut TestApi, options: Value, role: Option<&str>) -> (Destination, String) {
+fn destination(api: &mut TestApi, options: Value, role: Option<&str>) -> (LogDestination, String) {
     let container = json!({"name": "app", "image": "i", "memory": 8, "logConfiguration": {"logDriver": "awslogs", "options": options}});
     api.register(
         &json!({"family": "web", "executionRoleArn": role, "containerDefinitions": [container]}),
@@ -215,7 +215,7 @@ fn destination(api: &mut TestApi, options: Value, role: Option<&str>) -> (Destin
             .state
             .instance(&api.state.task(&id).unwrap().instance)
             .unwrap();
-        match Destination::of(
+        match LogDestination::of(
             TaskRoles {
                 state: &api.state,
                 arn_scope: &api.arn_scope,

@@ -100,6 +100,7 @@ use quorate_services::Handler::{
 };
 use quorate_services::ecs::{model, refusals};
 use quorate_services::keychain::Keychain;
+use quorate_services::lifecycle::restoration;
 use quorate_services::*;
 
 static TLS_NAMES: std::sync::LazyLock<[String; 1]> =
@@ -221,8 +222,8 @@ impl TestApi {
             .rows()
             .filter(|row| row.version > before.table().revision())
         {
-            let has_type = quorate_services::attention::rows::check(row).is_some()
-                || row.value.body.object().is_empty();
+            let has_type =
+                health::attention::rows::check(row).is_some() || row.value.body.object().is_empty();
             assert!(has_type, "{} is missing in attention/rows.rs", row.key.kind);
         }
         outcome
@@ -328,7 +329,7 @@ impl TestApi {
                 show(&self.context(row), &outcome)
             }
             Monitoring(handler) => at_once(handler(&self.context(row), self, input)),
-            Attention => quorate_services::attention::describe(&self.context(row), &[], input),
+            Attention => health::attention::describe(&self.context(row), &[], input),
             Handler::Manifests | Handler::WebIdentity => Err(Exception::unsupported(row.name)),
             Nodes | Upgrade => unreachable!("{} needs no state", row.name),
         }?;

@@ -28,9 +28,8 @@ fn upgrade(api: &mut TestApi) {
             return;
         }
         api.request = api.mint.request();
-        let command = quorate_services::migration::next_command(
-            &api.context(find("ecs", "RunTask").unwrap()),
-        );
+        let command =
+            lifecycle::migration::next_command(&api.context(find("ecs", "RunTask").unwrap()));
         api.apply(command).unwrap();
     }
     panic!("the migration does not end");

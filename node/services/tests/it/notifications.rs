@@ -1,9 +1,11 @@
 //! Topics, alerts and their deliveries, with the controllers' decisions applied in process.
 
 use quorate_controllers::alerts::Alerts;
-use quorate_controllers::deliveries::{Deliveries, Outcome as Attempt};
-use quorate_controllers::{Call, Controller, Finished, Observations};
-use quorate_services::attention::{Condition, Item as Problem, Kind as About, Severity};
+use quorate_controllers::deliveries::{Deliveries, DeliveryOutcome as Attempt};
+use quorate_controllers::{Controller, Finished, Observations, OutsideCall};
+use quorate_services::health::attention::{
+    Condition, Item as Problem, Severity, SubjectKind as About,
+};
 use quorate_services::notifications::outgoing::Rendered;
 use quorate_services::outbound::Guard;
 
@@ -14,7 +16,11 @@ use super::*;
 const TOPIC: &str = "arn:aws:sns:us-east-1:000000000000:t";
 
 impl TestApi {
-    fn control(&mut self, controller: &mut impl Controller, observed: Observations) -> Vec<Call> {
+    fn control(
+        &mut self,
+        controller: &mut impl Controller,
+        observed: Observations,
+    ) -> Vec<OutsideCall> {
         let mut mint = self.mint.clone();
         let step = controller.reconcile(
             &self.context(find("ecs", "RunTask").unwrap()),
@@ -32,7 +38,7 @@ impl TestApi {
     fn deliver(&mut self, status: u16) -> Vec<Value> {
         let mut sent = Vec::new();
         while let Some(call) = self.control(&mut Deliveries, Observations::default()).pop() {
-            let finished = if let Call::Deliver(outgoing) = call {
+            let finished = if let OutsideCall::Deliver(outgoing) = call {
                 let (id, Ok(Rendered::Http(request))) = (outgoing.id.clone(), outgoing.render())
                 else {
                     panic!("it is no request")

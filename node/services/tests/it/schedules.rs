@@ -3,7 +3,7 @@
 use super::*;
 use super::{items, text};
 use quorate_controllers::schedules::{HttpCall, Schedules};
-use quorate_controllers::{Call, Controller as _, Observations};
+use quorate_controllers::{Controller as _, Observations, OutsideCall};
 
 pub(super) const ROLE: &str = "arn:aws:iam::000000000000:role/timers";
 pub(super) const ECS: &str = "arn:aws:ecs:us-east-1:000000000000";
@@ -56,7 +56,7 @@ impl TestApi {
         }
         self.snapshot();
         let http = |call| match call {
-            Call::Http(call) => call,
+            OutsideCall::Http(call) => call,
             _ => panic!("schedules make only HTTP calls"),
         };
         decisions.calls.into_iter().map(http).collect()

@@ -60,7 +60,7 @@ fn a_second_token_moves_a_machine_to_its_site_and_replaces_its_rights() {
 #[test]
 fn a_removed_machine_does_not_return_with_the_token_that_moved_it() {
     let mut api = TestApi::new();
-    api.apply(security::Settings::founded().into_command())
+    api.apply(security::SecuritySettings::founded().into_command())
         .unwrap();
     let key = "7".repeat(64);
     let [first, second, unused] = ["office", "shop", "shop"].map(|site| {

@@ -1,11 +1,11 @@
 //! What `quorate check` says about the resources of a stack together, and the answers that other projects' clients rely on.
 
-use quorate_services::check::{Verdict, stack};
+use quorate_services::check::{SupportLevel, stack};
 
 use super::*;
 
 /// The verdicts of a plan in which all `addresses` are created. `root` is the plan's configuration.
-fn verdicts(addresses: &[(&str, Value)], root: &Value) -> Vec<Verdict> {
+fn verdicts(addresses: &[(&str, Value)], root: &Value) -> Vec<SupportLevel> {
     let change = |(address, after): &(&str, Value)| {
         let kind = address.rsplit('.').nth(1).unwrap();
         json!({"address": address, "mode": "managed", "type": kind, "change": {"after": after}})
@@ -45,12 +45,12 @@ fn a_resource_is_blocked_through_variables_outputs_and_depends_on() {
     assert_eq!(
         verdicts(&addresses.map(|it| (it, json!({}))), &root),
         [
-            Verdict::NotAvailable,
-            Verdict::Blocked,
-            Verdict::Blocked,
-            Verdict::Blocked,
-            Verdict::Works,
-            Verdict::NotChecked
+            SupportLevel::NotAvailable,
+            SupportLevel::Blocked,
+            SupportLevel::Blocked,
+            SupportLevel::Blocked,
+            SupportLevel::Works,
+            SupportLevel::NotChecked
         ]
     );
 }
@@ -78,7 +78,11 @@ fn a_second_region_a_shared_port_and_an_unknown_function_are_refused() {
     ];
     assert_eq!(
         verdicts(&resources, &Value::Null),
-        [[Verdict::Works; 5].as_slice(), &[Verdict::Refused; 3]].concat()
+        [
+            [SupportLevel::Works; 5].as_slice(),
+            &[SupportLevel::Refused; 3]
+        ]
+        .concat()
     );
 }
 

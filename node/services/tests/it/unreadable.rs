@@ -134,10 +134,10 @@ fn an_unreadable_user_group_or_policy_denies_everything() {
 #[test]
 fn unreadable_security_settings_keep_the_cluster_closed() {
     let mut api = TestApi::new();
-    api.apply(security::Settings::founded().into_command())
+    api.apply(security::SecuritySettings::founded().into_command())
         .unwrap();
     api.damage("quorate:security", "is_closed");
-    let settings = security::Settings::of(&api.state);
+    let settings = security::SecuritySettings::of(&api.state);
     assert!(settings.is_closed && settings.authorities(&api.keychain).is_err());
 }
 
@@ -149,7 +149,7 @@ fn a_row_of_an_earlier_release_is_guarded() {
         "Name": "d", "ApiDestinationArn": "", "ConnectionArn": "", "InvocationEndpoint": "https://localhost", "HttpMethod": "GET",
         "InvocationRateLimitPerSecond": 1, "CreationTime": 0, "LastModifiedTime": 0,
     });
-    let destination: events::destinations::Destination =
+    let destination: events::destinations::ApiDestinationRow =
         serde_json::from_value(serde_json::json!({"shown": shown, "next_slot": 0})).unwrap();
     assert!(provider.is_guarded);
     assert_eq!(serde_json::json!(destination)["is_guarded"], true);

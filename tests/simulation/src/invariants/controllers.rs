@@ -7,7 +7,7 @@ use quorate_core::state::InstanceStatus;
 use quorate_resources::autoscaling::Activity;
 use quorate_resources::cloudwatch::{Alarm, AlarmState};
 use quorate_services::fleet::roll::{self, Roll};
-use quorate_services::fleet::scaling::{self, Machine};
+use quorate_services::fleet::scaling::{self, ScaledMachine};
 use quorate_services::records::Record;
 
 use super::{Context, Invariant, Seen};
@@ -60,10 +60,10 @@ impl Check for Machines {
     const WORLD: Scenario = Scenario::Scaling;
 
     fn step(&mut self, state: &State, context: &Context<'_>) -> Result<(), String> {
-        for Record { data: machine, .. } in Record::<Machine>::list(state, "") {
+        for Record { data: machine, .. } in Record::<ScaledMachine>::list(state, "") {
             let instance = machine.instance.map(|id| id.to_string());
             let mut containers = context.truth.containers();
-            if machine.status == scaling::Status::Destroying
+            if machine.status == scaling::MachineStatus::Destroying
                 && self.0.insert(machine.name())
                 && let Some((id, _)) = containers.find(|(_, one)| {
                     Some(&one.instance) == instance.as_ref()
@@ -98,14 +98,14 @@ impl Check for Rolls {
         let Some(Record { data: roll, .. }) = Record::<Roll>::list(state, "").next() else {
             return Ok(());
         };
-        self.has_completed |= roll.status == roll::Status::Completed;
+        self.has_completed |= roll.status == roll::RollStatus::Completed;
         let out = state
             .instances()
             .filter(|one| one.status == InstanceStatus::Draining)
             .count()
             .max(roll.members.len());
         match roll.status {
-            roll::Status::Failed => Err(format!(
+            roll::RollStatus::Failed => Err(format!(
                 "a roll failed, although only the control plane had faults: {}",
                 roll.reason
             )),

@@ -7,7 +7,7 @@ use quorate_core::ids::{DefinitionId, DeploymentId, TaskId};
 use quorate_core::state::{Service, ServiceStatus, StopCode, Task};
 use quorate_core::table::RowKey;
 use quorate_resources::Resource as _;
-use quorate_services::projects::Project;
+use quorate_services::apps::projects::Project;
 use quorate_services::records::Record;
 use serde_json::{Value, json};
 

@@ -1,10 +1,10 @@
 //! Converts a node's Raft status into the form that the invariants use.
 
 use quorate_judge::invariants::NodeView;
-use quorate_raft::Status;
+use quorate_raft::RaftStatus;
 
 /// Builds the view of the given incarnation of a node from its status.
-pub(super) fn view(incarnation: u32, status: &Status) -> NodeView {
+pub(super) fn view(incarnation: u32, status: &RaftStatus) -> NodeView {
     let leader = status.leadership.leader.as_ref();
     NodeView {
         node: status.node,

@@ -84,8 +84,11 @@ impl Candidate {
         let parent = Path::new("/quorate");
         let directory = parent.join(format!("anew-{}", self.survivor.holds.last));
         let state = &self.survivor.holds.state;
-        let commands =
-            quorate_services::restoration::first_commands(state, state.mode(), state.now());
+        let commands = quorate_services::lifecycle::restoration::first_commands(
+            state,
+            state.mode(),
+            state.now(),
+        );
         self.survivor.force_new_cluster_with(&directory, commands)?;
         self.files.sync_dir(parent)?;
         Ok(directory)

@@ -6,10 +6,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_controllers::certificates::Progress;
-use quorate_controllers::deliveries::Outcome;
+use quorate_controllers::deliveries::DeliveryOutcome;
 use quorate_controllers::machines::{GroupLimits, ProviderCall};
 use quorate_controllers::schedules::Attempt;
-use quorate_controllers::{Call, Finished};
+use quorate_controllers::{Finished, OutsideCall};
 use quorate_proto::monitoring::{Bucket, NodeReply, Series, SeriesRange};
 use quorate_server::controllers::Outside;
 use quorate_server::entropy;
@@ -92,10 +92,10 @@ impl Simulated {
     }
 
     /// Delivers a message to the webhook. The call may fail before or after the webhook has received the message.
-    async fn deliver(&self, outgoing: Outgoing) -> Outcome {
+    async fn deliver(&self, outgoing: Outgoing) -> DeliveryOutcome {
         take_up_to(1_000).await;
         let (Ok(Rendered::Http(request)), false) = (outgoing.render(), one_in(4)) else {
-            return Outcome::of_http(Ok(503));
+            return DeliveryOutcome::of_http(Ok(503));
         };
         self.cluster
             .external()
@@ -103,7 +103,7 @@ impl Simulated {
             .lock()
             .extend(serde_json::from_slice(request.body()).ok());
         take_up_to(1_000).await;
-        Outcome::of_http(Ok(if one_in(8) { 504 } else { 200 }))
+        DeliveryOutcome::of_http(Ok(if one_in(8) { 504 } else { 200 }))
     }
 
     /// Simulates a failing certificate order, checks I26, and returns the error message.
@@ -196,25 +196,29 @@ impl Outside for Simulated {
         })
     }
 
-    fn call(&self, call: Call) -> BoxFuture<'_, Finished> {
+    fn call(&self, call: OutsideCall) -> BoxFuture<'_, Finished> {
         Box::pin(async move {
             match call {
-                Call::Http(call) => {
+                OutsideCall::Http(call) => {
                     Finished::Http(call.run, Err("there is no endpoint".to_owned()))
                 }
-                Call::Deliver(outgoing) => {
+                OutsideCall::Deliver(outgoing) => {
                     Finished::Delivery(outgoing.id.clone(), self.deliver(*outgoing).await)
                 }
-                Call::Destination(_) => unreachable!("the runner gives this call to the registry"),
-                Call::GenerateSigningKey => unreachable!("no world has a topic"),
-                Call::Provider(call) => {
+                OutsideCall::Destination(_) => {
+                    unreachable!("the runner gives this call to the registry")
+                }
+                OutsideCall::GenerateSigningKey => unreachable!("no world has a topic"),
+                OutsideCall::Provider(call) => {
                     let result = self.provide(&call).await;
                     Finished::Provider(call, result)
                 }
-                Call::AskAdvice(order) => Finished::Certificate(order, Progress::Advised(None)),
-                Call::PlaceOrder(order)
-                | Call::FinishOrder(order, _)
-                | Call::GenerateKey(order) => {
+                OutsideCall::AskAdvice(order) => {
+                    Finished::Certificate(order, Progress::Advised(None))
+                }
+                OutsideCall::PlaceOrder(order)
+                | OutsideCall::FinishOrder(order, _)
+                | OutsideCall::GenerateKey(order) => {
                     Finished::Certificate(order, Progress::Failed(self.order().await, None))
                 }
             }

@@ -12,7 +12,7 @@ use quorate_core::restoration::Mode;
 use quorate_core::state::{TaskStatus, VolumeBlock};
 use quorate_core::{Millis, State};
 use quorate_raft::{Backup, BootstrapOptions, force_new_cluster};
-use quorate_services::restoration::first_commands;
+use quorate_services::lifecycle::restoration::first_commands;
 use quorate_services::security::Machine;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;

@@ -12,7 +12,7 @@ use quorate_proto::agent::{self as wire, from_agent, to_agent};
 use quorate_proto::machine::CertifyRequest;
 use quorate_proto::machine::machines_client::MachinesClient;
 use quorate_services::keychain::Keychain;
-use quorate_services::security::Settings;
+use quorate_services::security::SecuritySettings;
 use quorate_tests::ecs::TASK_LIMIT;
 use quorate_tests::harness::eventually;
 use quorate_tests::tls;
@@ -200,7 +200,7 @@ async fn each_caller_reaches_what_it_should_and_nothing_else() {
     // Of two nodes, one leads and one follows.
     let nodes = ["n1", "n2"];
 
-    let authorities = Settings::default()
+    let authorities = SecuritySettings::default()
         .authorities(&Keychain::load(&site.file("n1", "secret.key")).unwrap())
         .unwrap();
     for peer in nodes.map(|node| site.address(node, 6571)) {

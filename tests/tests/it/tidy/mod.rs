@@ -59,10 +59,7 @@ fn modules_of_the_server_import_only_downwards() {
             None => &[],
         };
         let named = names.iter().find(|name| {
-            **name != module
-                && **name != "released"
-                && !may.contains(name)
-                && line.contains(&format!("crate::{name}"))
+            **name != module && !may.contains(name) && line.contains(&format!("crate::{name}"))
         })?;
         Some(format!("{module} names {named}"))
     });

@@ -34,7 +34,7 @@ use super::firewall::Peer;
 use super::names::OVERLAY;
 use super::netlink::Netlink;
 use super::{netfilter, probe, subnet};
-use crate::dial;
+use crate::connection::tcp;
 
 /// The outer IPv6, UDP and WireGuard headers.
 pub(super) const OVERHEAD: u32 = 80;
@@ -127,11 +127,11 @@ impl Tunnel {
         let names = wanted.iter().filter_map(|(key, it)| {
             it.endpoint
                 .as_ref()
-                .filter(|name| lacks_handshake(key) || dial::last_resolved(name).is_empty())
+                .filter(|name| lacks_handshake(key) || tcp::last_resolved(name).is_empty())
         });
         let _ = timeout(
             RESOLVE_WAIT,
-            futures::future::join_all(names.map(|name| dial::resolve(name))),
+            futures::future::join_all(names.map(|name| tcp::resolve(name))),
         )
         .await;
         let removed = state.peers.keys().filter(|key| !wanted.contains_key(key));
@@ -221,7 +221,7 @@ impl Observed {
         let resolved = peer
             .endpoint
             .as_deref()
-            .map(dial::last_resolved)
+            .map(tcp::last_resolved)
             .unwrap_or_default();
         let address = resolved.into_iter().min_by_key(SocketAddr::is_ipv6);
         let has_moved =

@@ -59,7 +59,7 @@ impl Docker {
     pub(crate) fn until_changed(&self) -> impl Future<Output = ()> + use<> {
         let (config, mut engine) = (self.config.clone(), self.engine.clone());
         let known = facts(&self.engine, &self.info);
-        let known_gpus = crate::gpus::found();
+        let known_gpus = crate::machine::gpus::found();
         let of_engine = async move {
             loop {
                 // The engine's facts change only when it restarts or reloads, which ends or feeds this stream.
@@ -79,7 +79,7 @@ impl Docker {
             }
         };
         let of_gpus = async move {
-            while crate::gpus::found() == known_gpus {
+            while crate::machine::gpus::found() == known_gpus {
                 sleep(GPU_POLL).await;
             }
         };

@@ -10,9 +10,9 @@ use super::api::{
     ContainerCreateBody, DeviceMapping, HostConfig, HostConfigLogConfig, Mount, ResourcesUlimits,
 };
 use super::{container_name, gpus, health, labels, network};
-use crate::firelens::BUFFER_LIMIT;
 use crate::runtime::options::{Device, HostEntry, LinuxParameters, SystemControl};
-use crate::runtime::{ContainerSpec, Key, NetworkMode, Port};
+use crate::runtime::{ContainerKey, ContainerSpec, NetworkMode, Port};
+use crate::tasks::firelens::BUFFER_LIMIT;
 
 /// Docker's `NanoCpus` per ECS CPU unit (1/1024 of a core).
 const NANO_PER_UNIT: u64 = 1_000_000_000 / 1024;
@@ -174,7 +174,7 @@ fn host_config(spec: &ContainerSpec, prepared: Prepared) -> HostConfig {
     let limit = |number: u64| i64::try_from(number).ok().filter(|number| *number > 0);
     let bytes = |mib: u64| limit(mib).map(|mib| mib.saturating_mul(MIB));
     let sibling = |name: &str| {
-        container_name(&Key {
+        container_name(&ContainerKey {
             task: spec.tag.key.task,
             container: name.to_owned(),
         })
@@ -338,7 +338,7 @@ fn shares(units: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpus::tests::asking;
+    use crate::machine::gpus::tests::asking;
 
     #[test]
     fn a_container_without_cpu_gets_as_few_shares_as_the_kernel_takes() {

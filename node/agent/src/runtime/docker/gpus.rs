@@ -33,7 +33,7 @@ impl Docker {
     /// The machine's GPUs, provided that containers can get them.
     pub(super) fn found_gpus(&self) -> BTreeSet<String> {
         if has_toolkit(&self.info) {
-            crate::gpus::found()
+            crate::machine::gpus::found()
         } else {
             BTreeSet::new()
         }
@@ -42,7 +42,7 @@ impl Docker {
     pub(super) fn gpu_warning(&self) -> Option<String> {
         let is_unusable = self.config.gpus.is_none()
             && !has_toolkit(&self.info)
-            && !crate::gpus::found().is_empty();
+            && !crate::machine::gpus::found().is_empty();
         is_unusable.then(|| "The machine's GPUs are not offered, because NVIDIA's container toolkit is missing. Install it and restart Docker, or set gpus = []".to_owned())
     }
 }
@@ -65,7 +65,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::super::create::{Prepared, body};
     use super::super::labels;
-    use crate::gpus::tests::asking;
+    use crate::machine::gpus::tests::asking;
 
     #[test]
     fn a_container_is_made_with_its_gpus_and_its_labels_tell_them() {

@@ -14,7 +14,7 @@ use super::{Docker, labels};
 use super::api::{InspectImageOptions, ListContainersOptionsBuilder, failed, is_status};
 use crate::clock;
 use crate::config::PullBehavior;
-use crate::runtime::{Key, Runtime as _, RuntimeError};
+use crate::runtime::{ContainerKey, Runtime as _, RuntimeError};
 
 /// The longest pause between cleanup rounds. A shorter `image-cleanup-age` shortens the pause.
 const ROUND_EVERY: Duration = Duration::from_secs(60);
@@ -104,7 +104,7 @@ impl PulledImages {
 
     /// Keeps the image for the successor of `container`, whose task is stopped only because this machine has the image. The
     /// container's earlier reservation ends.
-    pub(super) fn reserve(&self, id: &str, container: &Key, now_ms: i64) {
+    pub(super) fn reserve(&self, id: &str, container: &ContainerKey, now_ms: i64) {
         let name = format!("{}/{}", container.task, container.container);
         let mut records = self.records.lock();
         for record in records.values_mut() {
@@ -254,7 +254,7 @@ mod tests {
     fn an_image_for_a_successor_is_kept_until_its_task_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("images.json");
-        let key = |task: u128| Key {
+        let key = |task: u128| ContainerKey {
             task: crate::runtime::TaskId::parse(&format!("{task:032x}")).unwrap(),
             container: "app".to_owned(),
         };

@@ -147,7 +147,7 @@ impl Docker {
                 .await?
                 .and_then(|it| it.config?.env)
         {
-            crate::metadata::sdk_variables::yield_to_image(environment, added, &of_image);
+            crate::tasks::metadata::sdk_variables::yield_to_image(environment, added, &of_image);
         }
         Ok(())
     }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::runtime::{ContainerSpec, Key, Port, Protocol, Tag, TaskId};
+use crate::runtime::{ContainerKey, ContainerSpec, ContainerTag, Port, Protocol, TaskId};
 
 /// The owning instance. This label identifies the containers that an agent manages.
 pub(super) const INSTANCE: &str = "org.quorate.instance-id";
@@ -86,7 +86,7 @@ pub(super) fn labels(spec: &ContainerSpec) -> HashMap<String, String> {
 }
 
 /// The labels of a task's holder.
-pub(super) fn of_network(tag: &Tag) -> HashMap<String, String> {
+pub(super) fn of_network(tag: &ContainerTag) -> HashMap<String, String> {
     let ours = [
         (INSTANCE, tag.instance_id.clone()),
         (TASK, tag.key.task.to_string()),
@@ -101,10 +101,10 @@ pub(super) fn of_network(tag: &Tag) -> HashMap<String, String> {
 }
 
 /// Parses the tag that `labels` wrote. Returns `None` if a required label is missing or invalid.
-pub(super) fn tag(labels: &HashMap<String, String>) -> Option<Tag> {
+pub(super) fn tag(labels: &HashMap<String, String>) -> Option<ContainerTag> {
     let text = |name: &str| labels.get(name).cloned();
-    Some(Tag {
-        key: Key {
+    Some(ContainerTag {
+        key: ContainerKey {
             task: TaskId::parse(&text(TASK)?)?,
             container: text(CONTAINER)?,
         },

@@ -12,7 +12,7 @@ use tracing::warn;
 use super::eviction::{is_running, number};
 use super::task_cgroup::Driver;
 use super::{Docker, labels};
-use crate::host::meminfo_bytes;
+use crate::machine::host::meminfo_bytes;
 use crate::runtime::{RuntimeError, TaskId};
 
 const CHECK_EVERY: Duration = Duration::from_millis(500);

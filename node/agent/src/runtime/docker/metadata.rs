@@ -8,7 +8,7 @@ use ipnet::Ipv4Net;
 use super::api::{Engine, StatsOptionsBuilder};
 use super::{Docker, container_name, network, task_network};
 use crate::runtime::{
-    ContainerDetails, ContainerSpec, Key, MetadataRoute, NetworkMode, StartError, TaskId,
+    ContainerDetails, ContainerKey, ContainerSpec, MetadataRoute, NetworkMode, StartError, TaskId,
 };
 
 /// This machine's address on Docker's default bridge, with the bridge's prefix.
@@ -77,7 +77,7 @@ impl Docker {
             .then_some(MetadataRoute::Namespace { task, pid })
     }
 
-    pub(super) async fn inspect_details(&self, key: &Key) -> Option<ContainerDetails> {
+    pub(super) async fn inspect_details(&self, key: &ContainerKey) -> Option<ContainerDetails> {
         let found = self
             .engine
             .inspect_container(&container_name(key), None)
@@ -123,7 +123,7 @@ impl Docker {
     }
 
     /// Fetches a container's statistics. Takes about a second, because the engine samples twice to fill `precpu_stats`.
-    pub(super) async fn sample_stats(&self, key: &Key) -> Option<serde_json::Value> {
+    pub(super) async fn sample_stats(&self, key: &ContainerKey) -> Option<serde_json::Value> {
         let options = StatsOptionsBuilder::default().stream(false).build();
         let stats = Box::pin(self.engine.stats(&container_name(key), Some(options)))
             .next()

@@ -59,12 +59,12 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use reference::with_digest;
 
 use super::{
-    ContainerDetails, ContainerSpec, Key, ListedContainer, MetadataRoute, NetworkMode, Pulled,
-    Release, Runtime, RuntimeError, StartError, Started, StopSignal, TaskId,
+    ContainerDetails, ContainerKey, ContainerSpec, ListedContainer, MetadataRoute, NetworkMode,
+    Pulled, Release, Runtime, RuntimeError, StartError, Started, StopSignal, TaskId,
 };
 use crate::config::Config;
-use crate::firelens;
 use crate::network::{NetworkMember, TaskNetwork};
+use crate::tasks::firelens;
 use api::{
     ContainerCreateResponse, ContainerInspectResponse, ContainerStateStatusEnum,
     CreateContainerOptionsBuilder, Engine, EngineError, KillContainerOptionsBuilder,
@@ -166,8 +166,8 @@ impl Docker {
         volume_access::VolumeAccess(self.engine.clone())
     }
 
-    pub(crate) fn access(&self) -> super::access::Access {
-        super::access::Access::Docker(access::DockerAccess(
+    pub(crate) fn access(&self) -> super::access::ContainerAccess {
+        super::access::ContainerAccess::Docker(access::DockerAccess(
             self.engine.clone(),
             Default::default(),
         ))
@@ -198,7 +198,7 @@ impl Docker {
                 open_files: self.open_files(),
                 processes: self.task_processes(),
                 oom_score: self.oom_score(spec),
-                has_gpu_driver: crate::gpus::has_driver(),
+                has_gpu_driver: crate::machine::gpus::has_driver(),
                 can_read_local_logs: self.is_local()
                     && self.info.docker_root_dir.as_ref().is_some_and(|root| {
                         std::fs::read_dir(format!("{root}/containers")).is_ok()
@@ -452,7 +452,7 @@ impl Runtime for Docker {
         Box::pin(self.sync_keepers(instance_id, copies)).await
     }
 
-    fn has_lost_files(&self, key: &Key) -> bool {
+    fn has_lost_files(&self, key: &ContainerKey) -> bool {
         !self.task_files.has_secrets(key)
     }
 
@@ -563,16 +563,16 @@ impl Runtime for Docker {
         self.routes().await
     }
 
-    async fn details(&self, key: &Key) -> Option<ContainerDetails> {
+    async fn details(&self, key: &ContainerKey) -> Option<ContainerDetails> {
         Box::pin(self.inspect_details(key)).await
     }
 
-    async fn stats(&self, key: &Key) -> Option<serde_json::Value> {
+    async fn stats(&self, key: &ContainerKey) -> Option<serde_json::Value> {
         self.sample_stats(key).await
     }
 }
 
-fn container_name(key: &Key) -> String {
+fn container_name(key: &ContainerKey) -> String {
     format!("quorate-{}-{}", key.task, key.container)
 }
 

@@ -261,7 +261,7 @@ fn body(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::gpus::tests::asking;
+    use crate::machine::gpus::tests::asking;
 
     #[test]
     fn a_network_is_kept_for_whoever_runs_or_is_about_to() {

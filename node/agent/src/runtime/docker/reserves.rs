@@ -4,7 +4,7 @@ use std::io;
 
 use super::Docker;
 use super::task_cgroup::{Driver, Limits};
-use crate::host;
+use crate::machine::host;
 use crate::runtime::ContainerSpec;
 
 /// The share of the kernel's processes that all tasks together, and one task, may have.

@@ -13,8 +13,8 @@ use quorate_resources::extensions::BASE64_SUFFIX;
 use super::api::Mount;
 use super::volumes::bind;
 use crate::config::Config;
-use crate::metadata::identity_tokens;
-use crate::runtime::{ContainerSpec, Key, TaskId};
+use crate::runtime::{ContainerKey, ContainerSpec, TaskId};
+use crate::tasks::metadata::identity_tokens;
 
 const SHARED_MEMORY: &str = "/dev/shm";
 /// `f_type` of tmpfs (`linux/magic.h`).
@@ -51,7 +51,7 @@ impl TaskFiles {
         }
     }
 
-    pub(super) fn has_secrets(&self, key: &Key) -> bool {
+    pub(super) fn has_secrets(&self, key: &ContainerKey) -> bool {
         [&self.secrets, &self.other_secrets]
             .iter()
             .any(|it| it.join(key.task.to_string()).join(&key.container).exists())
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn under_selinux_a_mounted_directory_is_labelled_for_containers() {
         let directory = tempfile::tempdir().unwrap();
-        let task = crate::gpus::tests::asking("a", 0).tag.key.task;
+        let task = crate::machine::gpus::tests::asking("a", 0).tag.key.task;
         let path = TaskFiles::new(
             &Config {
                 data_dir: directory.path().to_owned(),

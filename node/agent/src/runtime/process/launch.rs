@@ -72,14 +72,14 @@ fn set_limit(limit: &Ulimit) -> Result<(), String> {
 
 /// Validates that `spec` can run on this host, before any files are created for it.
 pub(super) fn check(spec: &ContainerSpec) -> Result<(), String> {
-    Launch::of(spec, Path::new("/")).map(|_| ())
+    ProcessLaunch::of(spec, Path::new("/")).map(|_| ())
 }
 
 /// Replaces this process with the container's command. Returns only on failure, with the reason.
 pub(super) fn exec(spec: &ContainerSpec, work: &Path) -> String {
     let limits = spec.options.ulimits.iter();
     exec_launch(
-        Launch::of(spec, work)
+        ProcessLaunch::of(spec, work)
             .and_then(|launch| limits.clone().try_for_each(set_limit).map(|()| launch)),
         work,
     )
@@ -87,10 +87,10 @@ pub(super) fn exec(spec: &ContainerSpec, work: &Path) -> String {
 
 /// Replaces this process with another command, in the container's directory and environment and as its user. Returns only on failure.
 pub(super) fn exec_beside(spec: &ContainerSpec, argv: Vec<String>, work: &Path) -> String {
-    exec_launch(Launch::of_argv(spec, argv, work), work)
+    exec_launch(ProcessLaunch::of_argv(spec, argv, work), work)
 }
 
-fn exec_launch(launch: Result<Launch, String>, work: &Path) -> String {
+fn exec_launch(launch: Result<ProcessLaunch, String>, work: &Path) -> String {
     let launch = match launch {
         Ok(launch) => launch,
         Err(reason) => return reason,
@@ -121,7 +121,7 @@ fn reset_oom_score() {
     }
 }
 
-struct Launch {
+struct ProcessLaunch {
     executable: PathBuf,
     argv: Vec<String>,
     environment: BTreeMap<String, String>,
@@ -129,7 +129,7 @@ struct Launch {
     user: Option<User>,
 }
 
-impl Launch {
+impl ProcessLaunch {
     fn of(spec: &ContainerSpec, work: &Path) -> Result<Self, String> {
         if is_sample_app(&spec.image) {
             let argv = ["quorate", "sample-app"].map(str::to_owned).into_iter();
@@ -207,7 +207,7 @@ fn environment(spec: &ContainerSpec) -> BTreeMap<String, String> {
     }
     environment.extend(spec.full_environment());
     // This overrides the task definition, because the other GPUs belong to other containers.
-    if !spec.tag.gpus.is_empty() || crate::gpus::has_driver() {
+    if !spec.tag.gpus.is_empty() || crate::machine::gpus::has_driver() {
         let ids = spec.tag.gpus.join(",");
         environment.extend(VISIBLE_GPUS.map(|name| (name.to_owned(), ids.clone())));
     }
@@ -285,7 +285,7 @@ fn entry<'a>(table: &'a str, name: &str) -> Option<Vec<&'a str>> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use crate::gpus::tests::asking;
+    use crate::machine::gpus::tests::asking;
 
     #[test]
     fn users_are_found_by_name_and_by_number() {

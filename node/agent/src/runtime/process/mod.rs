@@ -82,8 +82,8 @@ impl Process {
         }
     }
 
-    pub(crate) fn access(&self) -> super::access::Access {
-        super::access::Access::Process(access::ProcessAccess {
+    pub(crate) fn access(&self) -> super::access::ContainerAccess {
+        super::access::ContainerAccess::Process(access::ProcessAccess {
             home: self.home.clone(),
             only_sample: self.only_sample,
         })

@@ -9,7 +9,7 @@ use rustix::process::Pid;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::runtime::{ContainerSpec, Exit, Health, Key};
+use crate::runtime::{ContainerKey, ContainerSpec, Exit, Health};
 
 /// Directory of running and ended processes.
 pub(super) const CONTAINERS: &str = "containers";
@@ -30,7 +30,7 @@ pub(super) struct Files {
 
 impl Files {
     /// The files of the container with `key`.
-    pub(super) fn of(home: &Path, key: &Key) -> Self {
+    pub(super) fn of(home: &Path, key: &ContainerKey) -> Self {
         Self::named(home, &format!("{}-{}", key.task, key.container))
     }
 

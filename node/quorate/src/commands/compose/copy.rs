@@ -10,8 +10,9 @@ use quorate_client::Client;
 use tar::EntryType;
 
 use super::{Result, Scope, invalid};
-use crate::commands::logs::warn;
-use crate::commands::{ClientArgs, exec};
+use crate::commands::ClientArgs;
+use crate::commands::inspect::exec;
+use crate::commands::inspect::logs::warn;
 use crate::failure::{Exit, Failure};
 use crate::target::TargetArgs;
 

@@ -68,7 +68,8 @@ async fn leftovers(
 
 async fn runs_all_tasks(client: &Client, cluster: &str) -> bool {
     let found =
-        crate::commands::instance::attribute_values(client, cluster, "quorate.hostname").await;
+        crate::commands::machines::instance::attribute_values(client, cluster, "quorate.hostname")
+            .await;
     crate::dev::defaults::is_dev(client)
         || !found.is_empty() && found.iter().all(|it| *it == machine_name())
 }

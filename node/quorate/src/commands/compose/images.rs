@@ -11,8 +11,8 @@ use quorate_resources::task_definition;
 use quorate_resources::task_definition::TaskDefinition;
 
 use super::{Result, lookup};
-use crate::commands::image::{self, build};
-use crate::commands::owner::Intended;
+use crate::commands::workloads::image::{self, build};
+use crate::commands::workloads::owner::Intended;
 
 /// The port of an image that this run neither builds, pulls nor deploys.
 const ASSUMED_PORT: u16 = 80;

@@ -9,9 +9,10 @@ use tokio::time::{Duration, Instant};
 
 use super::lookup::{self, ProjectArgs};
 use super::{Result, invalid};
-use crate::commands::logs::warn;
-use crate::commands::service::stable;
-use crate::commands::{ClientArgs, pair, task};
+use crate::commands::inspect::logs::warn;
+use crate::commands::workloads::service::stable;
+use crate::commands::workloads::task;
+use crate::commands::{ClientArgs, pair};
 use crate::failure::{Exit, Failure};
 use crate::render::{row, short, show_text, table};
 use crate::response::Requests;

@@ -12,8 +12,9 @@ use quorate_operations::secrets::GetSecretValueResponse;
 use quorate_resources::task_definition::ContainerDefinition;
 
 use super::{Result, watch};
-use crate::commands::image::{self, files::Files};
-use crate::commands::secret;
+use crate::commands::workloads::image;
+use crate::commands::workloads::image::files::Files;
+use crate::commands::workloads::secret;
 use crate::failure::{Exit, Failure};
 use crate::response::Requests;
 

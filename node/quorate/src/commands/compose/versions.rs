@@ -13,8 +13,8 @@ use super::lookup::{self, ProjectArgs};
 use super::watch::{self, ChangeArgs, Preview};
 use super::{Result, invalid, refusal};
 use crate::commands::ClientArgs;
-use crate::commands::logs::warn;
-use crate::commands::volume::jobs::confirm;
+use crate::commands::inspect::logs::warn;
+use crate::commands::workloads::volume::jobs::confirm;
 use crate::render::{Format, row, show, show_text, table, time};
 use crate::response::Requests;
 

@@ -15,7 +15,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::{Result, invalid, lookup, refusal};
 use crate::commands::ClientArgs;
-use crate::commands::logs::{last_lines, warn};
+use crate::commands::inspect::logs::{last_lines, warn};
 use crate::escape;
 use crate::failure::{Exit, Failure};
 use crate::render::{Format, print, row, show_text, table};

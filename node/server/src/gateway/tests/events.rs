@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use quorate_aws::exception::Kind as Refused;
 use quorate_core::command::NewInstance;
-use quorate_core::events::{Kind, Point};
+use quorate_core::events::{EventKind, Point};
 use quorate_core::ids::{RequestId, SessionId};
 use quorate_core::{Command, Item, samples};
 use serde_json::Value;
@@ -28,7 +28,7 @@ async fn collect_events(
     cluster: &Cluster,
     node: u64,
     ask: WatchRequest,
-) -> Vec<(Point, Kind, Value)> {
+) -> Vec<(Point, EventKind, Value)> {
     let seen = cluster.on(node).watch(ask).await.unwrap();
     let events = seen.filter_map(async |seen| match seen {
         WatchItem::At(_) | WatchItem::End(_) => None,
@@ -74,7 +74,7 @@ async fn every_node_streams_the_same_events_from_any_cursor() {
     let whole = collect_events(&cluster, 1, ask(From::Kept)).await;
     assert_eq!(whole.len(), 4);
     let (_, kind, first) = &whole[0];
-    assert_eq!(*kind, Kind::Instance);
+    assert_eq!(*kind, EventKind::Instance);
     assert_eq!(first["detail-type"], "ECS Container Instance State Change");
     assert_eq!(first["source"], "aws.ecs");
     assert_eq!(
@@ -101,7 +101,7 @@ async fn every_node_streams_the_same_events_from_any_cursor() {
     };
     assert_eq!(collect_events(&cluster, 1, others).await, []);
     let tasks = WatchRequest {
-        kind: Some(Kind::Task),
+        kind: Some(EventKind::Task),
         ..ask(From::Kept)
     };
     assert_eq!(collect_events(&cluster, 1, tasks).await, []);

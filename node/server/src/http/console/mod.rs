@@ -288,7 +288,7 @@ fn prepare(
         .transpose()?;
     let operation = quorate_services::find(call.service, call.operation)?;
     let is_slow = at.is_some()
-        || operation.kind() == quorate_services::Kind::Write
+        || operation.kind() == quorate_services::OperationKind::Write
         || matches!(
             operation.handler,
             quorate_services::Handler::ExpensiveRead(_) | quorate_services::Handler::Monitoring(_)
@@ -300,7 +300,7 @@ fn prepare(
         operation: decoded.operation.to_owned(),
         body: decoded.input,
         request_id: repeatable_id
-            .filter(|_| operation.kind() == quorate_services::Kind::Write)
+            .filter(|_| operation.kind() == quorate_services::OperationKind::Write)
             .unwrap_or_else(request_id),
         deadline: Instant::now() + if is_slow { CALL_TIME } else { READ_TIME },
     })

@@ -11,7 +11,7 @@ use quorate_aws::exception::Exception;
 use quorate_console::{Params, ROOT};
 use quorate_core::Millis;
 use quorate_operations::admin;
-use quorate_services::admin::console::Token;
+use quorate_services::admin::console::ConsoleToken;
 use quorate_services::identity::provider::{Provider, SignIn};
 use quorate_services::records::Record;
 use quorate_services::sts::token::UnverifiedToken;
@@ -27,7 +27,8 @@ use crate::gateway::caller;
 use crate::http::api_service::{ApiService, CALL_TIME};
 use crate::http::principal::anonymous;
 use crate::http::request_head::{called_host, origin};
-use crate::{clock, entropy, oidc};
+use crate::security::oidc;
+use crate::{clock, entropy};
 
 /// The prefix of the callback path. The provider's id follows it, so that one provider's code cannot be mistaken for another's
 /// (RFC 9700, section 4.4).
@@ -215,7 +216,7 @@ impl Console {
                 self.set_cookie(
                     redirect(&attempt.next),
                     parts,
-                    &Token::of_session(keychain, session),
+                    &ConsoleToken::of_session(keychain, session),
                     max_age_s,
                 )
             }

@@ -5,7 +5,7 @@ use http::header::{COOKIE, HeaderValue, SET_COOKIE};
 use http::request::Parts;
 use quorate_console::{ApiCall, ApiError, Params, ROOT, sign_in_page_with};
 use quorate_resources::CONSOLE_COOKIE_PREFIX;
-use quorate_services::admin::console::{Purpose, Token};
+use quorate_services::admin::console::{ConsoleToken, Purpose};
 use serde_json::json;
 
 use super::response::{self, Response, redirect};
@@ -140,7 +140,7 @@ impl Console {
         purpose: Purpose,
         text: &str,
     ) -> Option<Session> {
-        let token = Token::check(
+        let token = ConsoleToken::check(
             self.gateway.keychain(),
             &self.gateway.consensus().state(),
             purpose,
@@ -177,7 +177,7 @@ impl Console {
         next: &str,
     ) -> Response {
         audit(api, parts, &principal.access_key_id, Ok(principal));
-        let token = Token::issue(
+        let token = ConsoleToken::issue(
             self.gateway.keychain(),
             &self.gateway.consensus().state(),
             Purpose::Session,

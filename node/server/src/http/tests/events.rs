@@ -2,7 +2,7 @@
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use quorate_core::events::{Kind, Point};
+use quorate_core::events::{EventKind, Point};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use super::*;
@@ -15,7 +15,7 @@ pub(super) async fn watch(ask: WatchRequest) -> Result<BoxStream<'static, WatchI
         let gone = quorate_aws::exception::Kind::EventsGone;
         return Err(Exception::new(gone, "no longer kept"));
     }
-    let (kind, text) = (ask.kind.unwrap_or(Kind::Task), ask.cluster);
+    let (kind, text) = (ask.kind.unwrap_or(EventKind::Task), ask.cluster);
     let body = Bytes::from(text.unwrap_or_else(|| "{}".into()));
     let told = stream::iter([WatchItem::At(point), WatchItem::Event { point, kind, body }]);
     let gap = WatchItem::Gap(Exception::server("the rest is gone"));

@@ -44,7 +44,7 @@ impl Purpose {
 
 /// The content of a link or a cookie.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Token {
+pub struct ConsoleToken {
     /// A random id. A session's id is also its CSRF token.
     pub id: String,
     /// The access key whose permissions the token carries.
@@ -58,7 +58,7 @@ pub struct Token {
     expires_at: Millis,
 }
 
-impl Token {
+impl ConsoleToken {
     /// The text of a new token.
     #[must_use]
     pub fn issue(
@@ -142,7 +142,7 @@ pub(super) fn create_link(
             "The console does not accept temporary credentials. Use an access key, or open a node's address and sign in with your provider.",
         ));
     }
-    let code = Token::issue(
+    let code = ConsoleToken::issue(
         cx.keychain,
         cx.state,
         Purpose::Link,
@@ -173,7 +173,7 @@ pub(super) fn revoke(
     request: RevokeRequest,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    let token = Token::open(cx.keychain, cx.state, &request.token.text, cx.now);
+    let token = ConsoleToken::open(cx.keychain, cx.state, &request.token.text, cx.now);
     let token =
         token.ok_or_else(|| Exception::invalid_parameter("The token has expired or was used."))?;
     if cx
@@ -220,9 +220,9 @@ mod tests {
     #[test]
     fn a_token_is_good_for_one_purpose_one_key_file_and_its_lifetime() {
         let (keychain, state) = (Keychain::new([1; 32]), State::default());
-        let text = Token::issue(&keychain, &state, Purpose::Link, "AK", Millis(0));
+        let text = ConsoleToken::issue(&keychain, &state, Purpose::Link, "AK", Millis(0));
         let check = |keychain, purpose, now| {
-            Token::check(keychain, &state, purpose, &text, Millis(now))
+            ConsoleToken::check(keychain, &state, purpose, &text, Millis(now))
                 .map(|token| token.access_key_id)
         };
         assert_eq!(

@@ -15,7 +15,7 @@ use quorate_services_ecs::ecs::render::explained::{choice, rows, rules};
 use quorate_services_ecs::ecs::render::service::event_id;
 use quorate_services_ecs::ecs::{clusters, render, services, tasks};
 
-use crate::attention::services::{condition, describe_failure};
+use crate::health::attention::services::{condition, describe_failure};
 
 /// How many of a service's newest events are shown. They are the most likely to explain its placement.
 const EVENTS_SHOWN: usize = 5;
@@ -164,7 +164,7 @@ fn of_service(cx: &Context<'_>, service: &Service) -> admin::Placement {
         .stateful_definition(service)
         .and(state.next_replica(service))
         .map(|index| format!("The next task would be replica {index}."));
-    let replicas = crate::attention::replicas::condition(cx, service).map(|it| it.detail);
+    let replicas = crate::health::attention::replicas::condition(cx, service).map(|it| it.detail);
     notes.extend(replica.iter().chain(&replicas).map(String::as_str));
     let counts = Counts::of(state, service, None);
     let obstacles = service.said.iter();

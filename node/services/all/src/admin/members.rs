@@ -61,7 +61,9 @@ pub(crate) fn invite(
         return Err(refused(&Objection::NoMember(old)));
     }
     replaces
-        .map(|old| quorate_services_base::blobs::check_departure(cx.state, members, old))
+        .map(|old| {
+            quorate_services_base::shared_rows::blobs::check_departure(cx.state, members, old)
+        })
         .transpose()?;
     let known = cx.state.nodes().map(|record| record.node);
     let known = known.chain(members.voters.iter().copied());
@@ -155,7 +157,7 @@ pub(crate) fn remove(
     let node = NodeId(asked.node_id);
     check(cx, members, MembershipRequest::Remove(node), asked.force)?;
     if !asked.force {
-        quorate_services_base::blobs::check_departure(cx.state, members, node)?;
+        quorate_services_base::shared_rows::blobs::check_departure(cx.state, members, node)?;
     }
     Ok(change(NodeChange::Remove { node }))
 }

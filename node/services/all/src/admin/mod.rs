@@ -52,7 +52,7 @@ pub use self::members::Welcome;
 pub(crate) use self::network::problem_of as network_problem;
 pub use self::network::record_check as record_network_check;
 pub use self::past::{gone, moment};
-use crate::alerts;
+use crate::health::alerts;
 
 const NAME: &str = "quorate";
 pub(crate) const TARGET_PREFIX: &str = "Quorate_20261122";
@@ -103,7 +103,7 @@ const OPERATIONS: &[Operation] = &[
     row("AddAlertRecipient", "*", handler!(write, alerts::add)),
     row("RemoveAlertRecipient", "*", handler!(write, alerts::remove)),
     row("TestAlerts", "*", handler!(write, alerts::test)),
-    row("ConfigureNotifications", "*", handler!(write, quorate_services_base::notification_settings::configure)),
+    row("ConfigureNotifications", "*", handler!(write, quorate_services_base::shared_rows::notification_settings::configure)),
     row("FollowSubscriptionLink", "*", handler!(write, quorate_services_monitoring::sns::subscriptions::follow_link)),
     row("DescribeQuotas", "*", handler!(read, quorate_services_base::quotas::describe)).point_in_time(),
     row("SetQuota", "*", handler!(write, quorate_services_base::quotas::set)),
@@ -145,11 +145,11 @@ const OPERATIONS: &[Operation] = &[
     row("StartOffSiteBackup", "*", handler!(write, backups::off_site::start)),
     row("DeleteOffSiteBackup", "*", handler!(write, backups::off_site::delete)),
     row("DescribeOffSiteBackup", "*", handler!(read, backups::off_site::describe)).point_in_time(),
-    row("TakeOver", "*", handler!(write, crate::restoration::take_over)),
+    row("TakeOver", "*", handler!(write, crate::lifecycle::restoration::take_over)),
     row("GiveUpContainerInstance", "container-instance/{cluster}/{containerInstance}", Write(give_up::give_up, give_up::given_up)),
-    row("PlanProject", "cluster/{cluster}", ExpensiveRead(|cx, input| typed::read(cx, input, crate::projects::plan))),
-    row("ApplyProject", "cluster/{cluster}", handler!(write, crate::projects::apply)),
-    row("DescribeProjects", "cluster/{cluster}", handler!(read, crate::projects::describe)).point_in_time(),
+    row("PlanProject", "cluster/{cluster}", ExpensiveRead(|cx, input| typed::read(cx, input, crate::apps::projects::plan))),
+    row("ApplyProject", "cluster/{cluster}", handler!(write, crate::apps::projects::apply)),
+    row("DescribeProjects", "cluster/{cluster}", handler!(read, crate::apps::projects::describe)).point_in_time(),
     row("CreateNetworkResource", "*", handler!(write, quorate_services_network::ec2::given_ids::create)),
     row("ConfigureNetwork", "*", handler!(write, network::configure)),
     row("StartNetworkCheck", "*", handler!(write, network::start_check)),
@@ -157,11 +157,11 @@ const OPERATIONS: &[Operation] = &[
     row("ListEndpoints", "cluster/{cluster}", handler!(read, network::list_endpoints)).point_in_time(),
     row("ConfigureLoadBalancing", "*", handler!(write, quorate_services_network::elbv2::settings::configure)),
     row("DescribeLoadBalancing", "*", handler!(read, quorate_services_network::elbv2::settings::describe)).point_in_time(),
-    row("LaunchService", "service/{cluster}/{service}", Write(crate::express::launch::run, typed::respond)).serialized(),
-    row("ExposeService", "service/{cluster}/{service}", Write(crate::ingress::operations::expose, typed::respond)).serialized(),
-    row("DescribeServiceRoute", "service/{cluster}/{service}", handler!(read, crate::ingress::operations::describe)).point_in_time(),
+    row("LaunchService", "service/{cluster}/{service}", Write(crate::apps::express::launch::run, typed::respond)).serialized(),
+    row("ExposeService", "service/{cluster}/{service}", Write(crate::apps::ingress::operations::expose, typed::respond)).serialized(),
+    row("DescribeServiceRoute", "service/{cluster}/{service}", handler!(read, crate::apps::ingress::operations::describe)).point_in_time(),
     row("DescribeSchedules", "*", Read(schedules::describe)).point_in_time(),
-    row("CreateTaskSchedule", "cluster/{cluster}", Write(crate::task_schedules::create, typed::respond)).since(StateVersion::SAFE_DEFAULTS),
+    row("CreateTaskSchedule", "cluster/{cluster}", Write(crate::apps::task_schedules::create, typed::respond)).since(StateVersion::SAFE_DEFAULTS),
     row("RunSchedule", "*", handler!(write, schedules::run)),
     row("StartInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::start)),
     row("ResumeInstanceRoll", "cluster/{cluster}", handler!(write, roll_operations::resume)),

@@ -66,13 +66,14 @@ pub(super) fn of(cx: &Context<'_>, operation: &Operation, input: &Map<String, Va
         ),
         "CheckBackupDestination" => needs = vec![Need::new("quorate:PutBackupDestination", "*")],
         "PlanProject" | "ApplyProject" | "DescribeProjects" => {
-            needs = crate::projects::needs(cx, operation, member("name"), member("cluster"));
+            needs = crate::apps::projects::needs(cx, operation, member("name"), member("cluster"));
         }
         "DescribeSchedules" | "RunSchedule" => {
             needs[0] = super::schedules::need(cx, &operation.action(), member("source"));
         }
         "LaunchService" | "ExposeService" | "DescribeServiceRoute" => {
-            needs = crate::ingress::operations::needs(cx, operation.name, needs.swap_remove(0));
+            needs =
+                crate::apps::ingress::operations::needs(cx, operation.name, needs.swap_remove(0));
         }
         // The handler authorizes the calls of Scheduler and IAM that it makes.
         "CreateTaskSchedule" => {

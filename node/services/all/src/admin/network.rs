@@ -19,7 +19,7 @@ use quorate_operations::admin::ListEndpoints;
 use quorate_resources::NetworkCheck as Check;
 use quorate_resources::sites::NetworkConfiguration;
 use quorate_services_base::context::Context;
-use quorate_services_base::machines::instances;
+use quorate_services_base::ecs_state::machines::instances;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_ecs::ecs::{clusters, services};
 use serde::de::IgnoredAny;

@@ -10,8 +10,9 @@ use quorate_operations::admin::AssignOwner;
 use quorate_resources::{Resource as _, cloudmap, ec2, elbv2};
 use quorate_services_automation::scheduler::schedules::Schedule;
 use quorate_services_base::context::{Context, Intent, Outcome};
-use quorate_services_base::image_rows::Repository;
-use quorate_services_base::{clusters, ownership};
+use quorate_services_base::ecs_state::clusters;
+use quorate_services_base::ownership;
+use quorate_services_base::shared_rows::image_rows::Repository;
 use quorate_services_volumes::volumes::destinations::Destination;
 
 pub(super) fn assign(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {

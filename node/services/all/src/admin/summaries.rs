@@ -15,7 +15,7 @@ use quorate_services_base::access;
 use quorate_services_base::context::Context;
 use quorate_services_ecs::ecs::clusters;
 
-use crate::attention;
+use crate::health::attention;
 
 pub(super) fn services(
     cx: &Context<'_>,

@@ -7,7 +7,7 @@ use quorate_services_ecs::ecs::definitions;
 use quorate_services_ecs::ecs::model;
 use serde_json::{Map, Value, json};
 
-use super::{Report, Verdict};
+use super::{Report, SupportLevel};
 
 const REGISTER: &str = "RegisterTaskDefinition";
 
@@ -17,7 +17,7 @@ pub fn definition(document: Map<String, Value>) -> Report {
     let document = Value::Object(document);
     let mut report = Report::new(
         &format!("task definition {}", text(&document["family"])),
-        Verdict::Works,
+        SupportLevel::Works,
         "",
     );
     if text(&document["family"])
@@ -26,7 +26,7 @@ pub fn definition(document: Map<String, Value>) -> Report {
     {
         report.add(
             "family",
-            Verdict::Refused,
+            SupportLevel::Refused,
             "A family name can have up to 255 letters, numbers, hyphens and underscores.",
         );
     }
@@ -37,7 +37,7 @@ pub fn definition(document: Map<String, Value>) -> Report {
 /// Adds the findings for a task definition. Unsupported features are found even if `is_complete` is false.
 fn add(report: &mut Report, mut document: Value, is_complete: bool) {
     if let Some((member, _)) = model::ecs().unknown_member(REGISTER, &document) {
-        report.add(&member, Verdict::NoEffect, "ECS has no such member.");
+        report.add(&member, SupportLevel::NoEffect, "ECS has no such member.");
     }
     let validated = model::validate_input(REGISTER, &document);
     model::prune_input(REGISTER, &mut document);
@@ -48,7 +48,7 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
     if let Err(why) = parsed.and_then(|definition| definitions::validate(&definition))
         && is_complete
     {
-        report.add(REGISTER, Verdict::Refused, why.message());
+        report.add(REGISTER, SupportLevel::Refused, why.message());
     }
     let features = match TaskDefinition::from_object(&members) {
         Ok(definition) => Features::of(&definition),
@@ -56,7 +56,7 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
         Err(why) => {
             return report.add(
                 REGISTER,
-                Verdict::NotChecked,
+                SupportLevel::NotChecked,
                 format!("The definition cannot be read: {why}."),
             );
         }
@@ -64,7 +64,7 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
     if let Some(what) = &features.unsupported {
         report.add(
             what,
-            Verdict::Refused,
+            SupportLevel::Refused,
             "The definition is registered, but no task or service starts with it.",
         );
     }
@@ -74,7 +74,7 @@ fn add(report: &mut Report, mut document: Value, is_complete: bool) {
         .into_iter()
         .filter(|what| !what.ends_with("RoleArn"))
     {
-        report.add(what, Verdict::NoEffect, "Agents ignore this setting.");
+        report.add(what, SupportLevel::NoEffect, "Agents ignore this setting.");
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn add_of_terraform(report: &mut Report, values: &Value) {
     if containers.is_none() {
         report.add(
             "container_definitions",
-            Verdict::NotChecked,
+            SupportLevel::NotChecked,
             "The value is known only after the apply. Check the Terraform state, or check the task definition separately.",
         );
     }

@@ -22,7 +22,7 @@ use self::terraform::Resource;
 /// The level of support for a resource or an argument, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Verdict {
+pub enum SupportLevel {
     /// The resource belongs to another Terraform provider.
     Skipped,
     /// The resource behaves as it does on AWS.
@@ -45,7 +45,7 @@ pub struct Report {
     /// The resource's Terraform address.
     pub address: String,
     /// The verdict for the resource as a whole.
-    pub verdict: Verdict,
+    pub verdict: SupportLevel,
     /// What happens instead, or what the user should do. May be empty.
     pub note: String,
     /// The arguments that are not fully supported.
@@ -58,13 +58,13 @@ pub struct Finding {
     /// The argument's path within the resource.
     pub argument: String,
     /// The level of support for the argument.
-    pub verdict: Verdict,
+    pub verdict: SupportLevel,
     /// What happens instead, or what the user should do.
     pub note: String,
 }
 
 impl Report {
-    fn new(address: &str, verdict: Verdict, note: &str) -> Self {
+    fn new(address: &str, verdict: SupportLevel, note: &str) -> Self {
         Self {
             address: address.to_owned(),
             verdict,
@@ -73,8 +73,8 @@ impl Report {
         }
     }
 
-    fn add(&mut self, argument: &str, verdict: Verdict, note: impl Into<String>) {
-        if verdict == Verdict::Refused {
+    fn add(&mut self, argument: &str, verdict: SupportLevel, note: impl Into<String>) {
+        if verdict == SupportLevel::Refused {
             self.verdict = verdict;
         }
         if self
@@ -104,7 +104,7 @@ pub fn stack(document: &Value, kept: &[String]) -> Result<Vec<Report>, String> {
     }
     let report = |it: &Resource<'_>| match &it.kind {
         Some(kind) if !kept.contains(&it.provider) => resource(kind, it),
-        _ => Report::new(&it.address, Verdict::Skipped, ""),
+        _ => Report::new(&it.address, SupportLevel::Skipped, ""),
     };
     let mut reports = Vec::from_iter(resources.iter().map(report));
     stack::add_findings(&resources, &mut reports);
@@ -123,12 +123,16 @@ fn resource(kind: &str, resource: &Resource<'_>) -> Report {
         ))
     });
     let Some((entry, operation)) = found else {
-        return Report::new(&resource.address, Verdict::NotAvailable, TABLE.advice(kind));
+        return Report::new(
+            &resource.address,
+            SupportLevel::NotAvailable,
+            TABLE.advice(kind),
+        );
     };
     let note = operation.and_then(|it| it.without_effect);
     let mut report = Report::new(
         &resource.address,
-        note.map_or(Verdict::Works, |_| Verdict::NoEffect),
+        note.map_or(SupportLevel::Works, |_| SupportLevel::NoEffect),
         note.unwrap_or_default(),
     );
     for rule in &entry.rules {
@@ -140,16 +144,16 @@ fn resource(kind: &str, resource: &Resource<'_>) -> Report {
                 .any(|value| pattern.is_match(value) != *is_negated),
         };
         // A state shows the result already.
-        if holds && (resource.is_new || rule.verdict != Verdict::NotChecked) {
+        if holds && (resource.is_new || rule.verdict != SupportLevel::NotChecked) {
             report.add(rule.path, rule.verdict, rule.note);
-        } else if rule.verdict == Verdict::Refused
+        } else if rule.verdict == SupportLevel::Refused
             && rule.path.ends_with("arn")
             && resource.is_set_later(rule.path)
             && resource.texts(rule.path).is_empty()
         {
             report.add(
                 rule.path,
-                Verdict::NotChecked,
+                SupportLevel::NotChecked,
                 format!("The value is known only after the apply. {}", rule.note),
             );
         }
@@ -180,7 +184,7 @@ fn add_unread(report: &mut Report, resource: &Resource<'_>, entry: &Entry, opera
         }) {
             report.add(
                 name,
-                Verdict::Refused,
+                SupportLevel::Refused,
                 "Quorate does not support this argument.",
             );
         }
@@ -201,13 +205,13 @@ fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
             if quorate_services_base::identity::rows::is_without_effect(place) {
                 report.add(
                     name,
-                    Verdict::NoEffect,
+                    SupportLevel::NoEffect,
                     format!("{arn} allows nothing here."),
                 );
             } else if Record::<ManagedPolicy>::of_aws(place).is_none() {
                 report.add(
                     name,
-                    Verdict::Refused,
+                    SupportLevel::Refused,
                     format!(
                         "{arn} does not exist here. Check its name, or write a policy of your own."
                     ),
@@ -217,19 +221,19 @@ fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
     }
     match kind {
 "ecs_task_definition" => definition::add_of_terraform(report, values),
-"data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", Verdict::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
+"data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", SupportLevel::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
 "cloudwatch_metric_alarm" => {
             let id = cloudwatch::metric::MetricId::new(text(&values["namespace"]), text(&values["metric_name"]), &[]);
             if resource.sets("extended_statistic", false) && !id.has_percentiles() {
-                report.add("extended_statistic", Verdict::Refused, format!("{} has no percentiles. Use Maximum or Average.", id.name()));
+                report.add("extended_statistic", SupportLevel::Refused, format!("{} has no percentiles. Use Maximum or Average.", id.name()));
             }
             for why in resource.texts("metric_query.expression").iter().filter_map(|it| cloudwatch::math::Plan::check_expression(it).err()) {
-                report.add("metric_query.expression", Verdict::Refused, why.message().replace(" 'expression'", ""));
+                report.add("metric_query.expression", SupportLevel::Refused, why.message().replace(" 'expression'", ""));
 }
 if let Some(name) = values["metric_name"].as_str() && !cloudwatch::is_published(text(&values["namespace"]), name) {
-(report.verdict, report.note) = (report.verdict.max(Verdict::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
+(report.verdict, report.note) = (report.verdict.max(SupportLevel::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
 }
-if let (Some(period @ 1..), Some(periods)) = (values["period"].as_i64(), values["evaluation_periods"].as_i64()) && let Err(why) = cloudwatch::alarms::check_window(period, periods) { report.add("period", Verdict::Refused, why.message()); }
+if let (Some(period @ 1..), Some(periods)) = (values["period"].as_i64(), values["evaluation_periods"].as_i64()) && let Err(why) = cloudwatch::alarms::check_window(period, periods) { report.add("period", SupportLevel::Refused, why.message()); }
 }
 _ => {}
 }

@@ -8,7 +8,7 @@ use regex::Regex;
 use serde_json::Value;
 
 use super::terraform::{Resource, without_indexes};
-use super::{Report, Verdict};
+use super::{Report, SupportLevel};
 
 static AWS_ID: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new("^(vpc|subnet|sg|rtb|igw|nat|eipalloc|acl|lt|fs|fsap)-[0-9a-f]{8,17}$")
@@ -16,7 +16,7 @@ static AWS_ID: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 pub(super) fn add_findings(resources: &[Resource<'_>], reports: &mut [Report]) {
-    let ours = reports.iter().map(|it| it.verdict != Verdict::Skipped);
+    let ours = reports.iter().map(|it| it.verdict != SupportLevel::Skipped);
     let ours = Vec::from_iter(
         resources
             .iter()
@@ -47,7 +47,7 @@ fn regions(resources: &Numbered<'_>, reports: &mut [Report]) {
         return;
     };
     for (place, resource) in regional.filter(|(_, it)| it.region != main) {
-        reports[*place].add("region", Verdict::Refused, format!("A cluster has one region, and most of this stack is in {main}, not in {}. Use one region, or keep this resource in AWS.", resource.region));
+        reports[*place].add("region", SupportLevel::Refused, format!("A cluster has one region, and most of this stack is in {main}, not in {}. Use one region, or keep this resource in AWS.", resource.region));
     }
 }
 
@@ -67,7 +67,7 @@ fn ports(resources: &Numbered<'_>, reports: &mut [Report]) {
             .entry((port, protocol == "UDP"))
             .or_insert((&listener.address, is_http));
         if *first != listener.address && !(is_http && is_first_http) {
-            reports[*place].add("port", Verdict::Refused, format!("{first} also listens on port {port}. All balancers share the ingress machines, and a network balancer cannot share a port. Choose another port."));
+            reports[*place].add("port", SupportLevel::Refused, format!("{first} also listens on port {port}. All balancers share the ingress machines, and a network balancer cannot share a port. Choose another port."));
         }
     }
 }
@@ -102,7 +102,7 @@ fn literal_ids(resources: &Numbered<'_>, reports: &mut [Report]) {
                 .iter()
                 .find(|it| AWS_ID.is_match(it) && !known.contains(*it))
             {
-                reports[*place].add(name, Verdict::NotChecked, format!("This stack does not create {id}. An id from AWS does not exist in your cluster."));
+                reports[*place].add(name, SupportLevel::NotChecked, format!("This stack does not create {id}. An id from AWS does not exist in your cluster."));
             }
         }
     }
@@ -121,7 +121,7 @@ fn groups_of_machines(resources: &Numbered<'_>, reports: &mut [Report]) {
         if group.kind.as_deref() == Some("security_group")
             && used.contains(&without_indexes(&group.address))
         {
-            reports[*place].add("ingress", Verdict::NoEffect, "The group does not protect machines, or their bridge and host tasks. Use the machines' firewall, or the network mode awsvpc.");
+            reports[*place].add("ingress", SupportLevel::NoEffect, "The group does not protect machines, or their bridge and host tasks. Use the machines' firewall, or the network mode awsvpc.");
         }
     }
 }
@@ -134,7 +134,7 @@ fn dependencies(resources: &[Resource<'_>], reports: &mut [Report]) {
     for (block, report) in blocks
         .iter()
         .zip(&*reports)
-        .filter(|(_, it)| it.verdict >= Verdict::Refused)
+        .filter(|(_, it)| it.verdict >= SupportLevel::Refused)
     {
         causes
             .entry(block.as_str())
@@ -158,8 +158,8 @@ fn dependencies(resources: &[Resource<'_>], reports: &mut [Report]) {
                 continue;
             };
             let report = &mut reports[place];
-            if (Verdict::Works..Verdict::Blocked).contains(&report.verdict) {
-                report.verdict = Verdict::Blocked;
+            if (SupportLevel::Works..SupportLevel::Blocked).contains(&report.verdict) {
+                report.verdict = SupportLevel::Blocked;
                 report.note = format!("It is not created until you fix {cause}.");
             }
             causes.entry(&blocks[place]).or_insert(cause);
@@ -172,7 +172,7 @@ fn dependencies(resources: &[Resource<'_>], reports: &mut [Report]) {
     for (resource, report) in resources
         .iter()
         .zip(reports)
-        .filter(|(it, report)| it.is_new && report.verdict == Verdict::Works)
+        .filter(|(it, report)| it.is_new && report.verdict == SupportLevel::Works)
     {
         if let Some(local) = resource
             .dependencies
@@ -180,7 +180,7 @@ fn dependencies(resources: &[Resource<'_>], reports: &mut [Report]) {
             .as_ref()
             .filter(|_| !causes.is_empty())
         {
-            report.verdict = Verdict::NotChecked;
+            report.verdict = SupportLevel::NotChecked;
             report.note = format!(
                 "It uses {local}. A plan does not show whether that value depends on a resource that fails."
             );

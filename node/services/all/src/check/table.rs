@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::Verdict;
+use super::SupportLevel;
 
 pub(super) static TABLE: LazyLock<Table> =
     LazyLock::new(|| Table::parse(include_str!("terraform.txt")).expect("a test parses it"));
@@ -25,7 +25,7 @@ pub(super) struct Entry {
 }
 
 pub(super) struct Rule {
-    pub(super) verdict: Verdict,
+    pub(super) verdict: SupportLevel,
     pub(super) path: &'static str,
     /// The pattern, and whether it is negated.
     pub(super) pattern: Option<(Regex, bool)>,
@@ -85,9 +85,9 @@ impl Entry {
                     };
                     self.rules.push(Rule {
                         verdict: match kind {
-                            "refused" => Verdict::Refused,
-                            "stored" => Verdict::NoEffect,
-                            _ => Verdict::NotChecked,
+                            "refused" => SupportLevel::Refused,
+                            "stored" => SupportLevel::NoEffect,
+                            _ => SupportLevel::NotChecked,
                         },
                         path,
                         pattern,

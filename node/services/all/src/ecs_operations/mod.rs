@@ -13,7 +13,7 @@ use quorate_services_ecs::ecs::{
     instances, launch, model, protection, rollouts, services, settings, tags, tasks,
 };
 
-use crate::express;
+use crate::apps::express;
 
 const NAME: &str = "ecs";
 

@@ -20,7 +20,7 @@ use quorate_services_base::ownership;
 use quorate_services_ecs::ecs::{definitions, tags};
 use serde_json::{Map, Value};
 
-use crate::launch::{self, Launch};
+use crate::launch::{self, RequestedLaunch};
 
 type Members = Map<String, Value>;
 
@@ -66,7 +66,7 @@ pub(crate) fn of(cx: &Context<'_>, operation: &Operation, input: &Members) -> Ve
                     cx.state,
                     cx.arn_scope,
                     role,
-                    crate::express::PRINCIPAL,
+                    crate::apps::express::PRINCIPAL,
                 )
             }));
         }
@@ -101,11 +101,11 @@ fn to_route(own: &Need) -> Vec<Need> {
     let cluster = own.keys.get("ecs:cluster").next().unwrap_or("*");
     let forms = [
         ("elasticloadbalancing:CreateRule", "*"),
-        (crate::steps::MANAGE_NETWORK, cluster),
+        (crate::apps::steps::MANAGE_NETWORK, cluster),
     ];
     let mut needs = Need::any_of(&forms);
     // A Deny of the cluster's permission leaves the permission on listeners in force.
-    needs.retain(|it| it.action != crate::steps::MANAGE_NETWORK);
+    needs.retain(|it| it.action != crate::apps::steps::MANAGE_NETWORK);
     needs
         .into_iter()
         .map(|it| it.with_key("ecs:cluster", cluster))
@@ -420,7 +420,7 @@ impl Call<'_> {
         if let Some((definition, cluster)) =
             definition.zip(of_service.as_ref().or(self.cluster.as_ref()))
         {
-            Launch::new(definition, overrides.cloned().unwrap_or_default(), cluster)
+            RequestedLaunch::new(definition, overrides.cloned().unwrap_or_default(), cluster)
                 .add_needs(self.cx, needs);
         }
     }

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 
 use super::actions::{self, Effect};
 use super::progress::stop_condition;
-use super::rows::{Control, Experiment, Progress, Status, StoredTemplate, Texts};
+use super::rows::{Control, Experiment, ExperimentStatus, Progress, StoredTemplate, Texts};
 use super::targets::{Role, check_fault, check_health};
 use super::{IdRequest, find, new_id, page, render};
 
@@ -79,16 +79,21 @@ pub(super) fn start(
     let mut control = Control::of(cx.state);
     experiment
         .progress
-        .enter(Status::Running, "Experiment is running.", cx.now);
+        .enter(ExperimentStatus::Running, "Experiment is running.", cx.now);
     if control.data.is_engaged {
         let reason = format!("The safety lever is engaged: {}", control.data.reason);
-        experiment.end_all(Status::Cancelled, Status::Cancelled, &reason, cx.now);
+        experiment.end_all(
+            ExperimentStatus::Cancelled,
+            ExperimentStatus::Cancelled,
+            &reason,
+            cx.now,
+        );
     } else {
         prepare(cx, &id, &mut experiment).map_err(validation)?;
         if is_preview {
             experiment.end_all(
-                Status::Completed,
-                Status::Skipped,
+                ExperimentStatus::Completed,
+                ExperimentStatus::Skipped,
                 "The preview has run no action.",
                 cx.now,
             );
@@ -125,8 +130,8 @@ impl Experiment {
     /// Ends the experiment, and each action that has not ended.
     pub(super) fn end_all(
         &mut self,
-        status: Status,
-        of_actions: Status,
+        status: ExperimentStatus,
+        of_actions: ExperimentStatus,
         reason: &str,
         now: Millis,
     ) {
@@ -215,11 +220,12 @@ pub(super) fn stop(
     changes: &mut Changes,
 ) -> Result<Value, Exception> {
     let mut record = find::<Experiment>(cx, &id)?;
-    if record.data.progress.status == Status::Running {
-        record
-            .data
-            .progress
-            .enter(Status::Stopping, "Experiment stopped by user.", cx.now);
+    if record.data.progress.status == ExperimentStatus::Running {
+        record.data.progress.enter(
+            ExperimentStatus::Stopping,
+            "Experiment stopped by user.",
+            cx.now,
+        );
         changes.put(&record);
     }
     Ok(response(cx, &record))

@@ -7,7 +7,7 @@ use quorate_services_base::request::check_size;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::rows::{self, Control, Status};
+use super::rows::{self, Control, ExperimentStatus};
 use super::{IdRequest, arn_of, not_found};
 
 const REASON_BYTES_MAX: usize = 1024;
@@ -53,9 +53,9 @@ pub(super) fn update(
     control.data.is_engaged = request.state.status == "engaged";
     control.data.reason = request.state.reason;
     for mut experiment in rows::running(cx.state) {
-        if control.data.is_engaged && experiment.data.progress.status == Status::Running {
+        if control.data.is_engaged && experiment.data.progress.status == ExperimentStatus::Running {
             experiment.data.progress.enter(
-                Status::Stopping,
+                ExperimentStatus::Stopping,
                 "Experiment halted by the safety lever.",
                 cx.now,
             );

@@ -9,16 +9,18 @@ use quorate_core::state::{DesiredStatus, InstanceStatus, StopCode, Task};
 use quorate_core::{Command, Millis, State};
 use quorate_resources::cloudwatch::{Alarm, AlarmState};
 use quorate_resources::fault::{Fault, LEASE_MS};
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::derived_id;
-use quorate_services_ecs::fleet::roll::{Member, Phase, Roll};
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
+use quorate_services_ecs::fleet::roll::{Roll, RollMember, RollPhase};
 
 use super::actions::{self, Effect};
 use super::arn_of;
 use super::injections::Injection;
-use super::rows::{self, Action, Control, Experiment, Progress, Selected, Status, Template};
+use super::rows::{
+    self, Action, Control, Experiment, ExperimentStatus, Progress, Selected, Template,
+};
 use super::targets::{Role, check_fault, is_running};
 
 /// How long an agent may take to report the start of a fault. It covers the heartbeat interval of a metered line.
@@ -27,7 +29,7 @@ const START_MAX_MS: u64 = 90_000;
 const END_MAX_MS: u64 = LEASE_MS + 10_000;
 
 /// An action's new status and its reason.
-type Outcome = (Status, String);
+type Outcome = (ExperimentStatus, String);
 
 /// One use of an experiment's role, for the audit log.
 pub struct Audited {
@@ -86,7 +88,7 @@ pub fn advance(
             .iter()
             .zip(record.data.actions.values()),
     );
-    all.sort_by_key(|(_, progress)| progress.status == Status::Pending);
+    all.sort_by_key(|(_, progress)| progress.status == ExperimentStatus::Pending);
     for ((name, action), progress) in all.into_iter().filter(|it| it.1.ended_at().is_none()) {
         pass.step(name, action, progress, record.data.resources_of(action));
     }
@@ -117,29 +119,34 @@ struct Pass<'a> {
 
 impl Pass<'_> {
     fn is_stopping(&self) -> bool {
-        self.experiment.progress.status == Status::Stopping
+        self.experiment.progress.status == ExperimentStatus::Stopping
     }
 
     fn halt(&mut self, reason: &str) {
         if !self.is_stopping() {
             self.experiment
                 .progress
-                .enter(Status::Stopping, reason, self.cx.now);
+                .enter(ExperimentStatus::Stopping, reason, self.cx.now);
         }
     }
 
     fn step(&mut self, name: &str, action: &Action, progress: &Progress, resources: &[Selected]) {
         let outcome = actions::parse(action).and_then(|(effect, duration_ms)| {
             match (progress.status, effect) {
-                (Status::Pending, _) if self.is_stopping() => Ok(Some((
-                    Status::Cancelled,
+                (ExperimentStatus::Pending, _) if self.is_stopping() => Ok(Some((
+                    ExperimentStatus::Cancelled,
                     "The experiment ended first.".to_owned(),
                 ))),
-                (Status::Pending, _) if !self.is_due(action) => Ok(None),
-                (Status::Pending, _) if resources.is_empty() && !action.targets.is_empty() => Ok(
-                    Some((Status::Skipped, "Its target matches nothing.".to_owned())),
-                ),
-                (Status::Pending, effect) => {
+                (ExperimentStatus::Pending, _) if !self.is_due(action) => Ok(None),
+                (ExperimentStatus::Pending, _)
+                    if resources.is_empty() && !action.targets.is_empty() =>
+                {
+                    Ok(Some((
+                        ExperimentStatus::Skipped,
+                        "Its target matches nothing.".to_owned(),
+                    )))
+                }
+                (ExperimentStatus::Pending, effect) => {
                     self.begin(name, &effect, duration_ms, resources).map(Some)
                 }
                 (_, Effect::Inject(fault)) => {
@@ -150,16 +157,20 @@ impl Pass<'_> {
                 }
             }
         });
-        let Some((status, reason)) = outcome.unwrap_or_else(|why| Some((Status::Failed, why)))
+        let Some((status, reason)) =
+            outcome.unwrap_or_else(|why| Some((ExperimentStatus::Failed, why)))
         else {
             return;
         };
         let mut next = progress.clone();
         next.enter(status, &reason, self.cx.now);
-        if status == Status::Failed {
+        if status == ExperimentStatus::Failed {
             self.halt(&format!("The action {name} has failed. {reason}"));
         }
-        match (progress.status == Status::Pending, next.ended_at()) {
+        match (
+            progress.status == ExperimentStatus::Pending,
+            next.ended_at(),
+        ) {
             (true, None) => {
                 self.announce(name, resources, &format!("has begun {}.", action.action_id));
             }
@@ -268,10 +279,13 @@ impl Pass<'_> {
                 tasks
                     .iter()
                     .for_each(|it| self.inject(name, fault, duration_ms, it));
-                return Ok((Status::Initiating, "Waiting for the agents.".to_owned()));
+                return Ok((
+                    ExperimentStatus::Initiating,
+                    "Waiting for the agents.".to_owned(),
+                ));
             }
         }
-        Ok((Status::Running, "Action is running.".to_owned()))
+        Ok((ExperimentStatus::Running, "Action is running.".to_owned()))
     }
 
     fn begin_drain(&mut self, name: &str, instances: Vec<InstanceId>) -> Result<(), String> {
@@ -345,7 +359,7 @@ impl Pass<'_> {
                 );
                 if is_done && count == 0 {
                     return Some((
-                        Status::Failed,
+                        ExperimentStatus::Failed,
                         format!(
                             "The drain had no effect. {proof} Check that the instances have tasks of a service, and that other instances have room for them."
                         ),
@@ -358,9 +372,9 @@ impl Pass<'_> {
         };
         Some((
             if is_done {
-                Status::Completed
+                ExperimentStatus::Completed
             } else {
-                Status::Stopped
+                ExperimentStatus::Stopped
             },
             proof,
         ))
@@ -369,7 +383,7 @@ impl Pass<'_> {
     /// Ends a drain. If a roll has taken an instance meanwhile, the roll activates it after its hook.
     fn activate(&mut self, drained: &[InstanceId], began_at: Millis) {
         let is_taken =
-            |it: &Member| drained.contains(&it.instance) && is_held_by_roll(it, began_at);
+            |it: &RollMember| drained.contains(&it.instance) && is_held_by_roll(it, began_at);
         let mut instances = drained.to_vec();
         for mut roll in Record::<Roll>::list(self.cx.state, "")
             .filter(|it| it.data.members.iter().any(is_taken))
@@ -413,8 +427,8 @@ impl Pass<'_> {
         );
         let result = |row: &Record<Injection>| {
             let limit_ms = match progress.status {
-                Status::Stopping => END_MAX_MS,
-                Status::Running => duration_ms + END_MAX_MS,
+                ExperimentStatus::Stopping => END_MAX_MS,
+                ExperimentStatus::Running => duration_ms + END_MAX_MS,
                 _ if row.data.is_started => START_MAX_MS + duration_ms + END_MAX_MS,
                 _ => START_MAX_MS,
             };
@@ -434,28 +448,33 @@ impl Pass<'_> {
             };
             let proof = |count| format!("{}: {count}.{scope}", fault.effect_unit());
             return Some(match effect {
-                Err(why) => (Status::Failed, why),
-                Ok(count) if progress.status == Status::Stopping => (Status::Stopped, proof(count)),
+                Err(why) => (ExperimentStatus::Failed, why),
+                Ok(count) if progress.status == ExperimentStatus::Stopping => {
+                    (ExperimentStatus::Stopped, proof(count))
+                }
                 Ok(0) => (
-                    Status::Failed,
+                    ExperimentStatus::Failed,
                     format!("The fault had no effect. {}", proof(0)),
                 ),
-                Ok(count) => (Status::Completed, proof(count)),
+                Ok(count) => (ExperimentStatus::Completed, proof(count)),
             });
         }
         if let Err(why) = effect {
             self.halt(&format!("The action {name} has failed. {why}"));
         }
-        if self.is_stopping() && progress.status != Status::Stopping {
+        if self.is_stopping() && progress.status != ExperimentStatus::Stopping {
             for row in &mut rows {
                 row.data.is_cancelled = true;
                 self.changes.put(row);
             }
-            return Some((Status::Stopping, "Waiting for the agents.".to_owned()));
+            return Some((
+                ExperimentStatus::Stopping,
+                "Waiting for the agents.".to_owned(),
+            ));
         }
-        let is_in_effect =
-            progress.status == Status::Initiating && rows.iter().all(|it| it.data.is_started);
-        is_in_effect.then(|| (Status::Running, "Action is running.".to_owned()))
+        let is_in_effect = progress.status == ExperimentStatus::Initiating
+            && rows.iter().all(|it| it.data.is_started);
+        is_in_effect.then(|| (ExperimentStatus::Running, "Action is running.".to_owned()))
     }
 
     /// Ends the experiment once all of its actions have ended.
@@ -465,14 +484,14 @@ impl Pass<'_> {
             return;
         }
         let mut reason = self.experiment.progress.reason.clone();
-        let failed = actions().find(|it| it.status == Status::Failed);
+        let failed = actions().find(|it| it.status == ExperimentStatus::Failed);
         if let Some(action) = failed.filter(|it| !reason.contains(&it.reason)) {
             reason = format!("{reason} An action has failed. {}", action.reason);
         }
         let (status, reason) = match self.is_stopping() {
-            _ if failed.is_some() => (Status::Failed, reason.as_str()),
-            true => (Status::Stopped, reason.as_str()),
-            false => (Status::Completed, "Experiment completed."),
+            _ if failed.is_some() => (ExperimentStatus::Failed, reason.as_str()),
+            true => (ExperimentStatus::Stopped, reason.as_str()),
+            false => (ExperimentStatus::Completed, "Experiment completed."),
         };
         self.experiment.progress.enter(status, reason, self.cx.now);
         let mut control = Control::of(self.cx.state);
@@ -483,12 +502,15 @@ impl Pass<'_> {
 
 /// Whether a roll decides when a drained instance becomes active. An instance on which a roll failed during the drain may be broken,
 /// so it stays drained. A failure from before the drain does not count, because the instance was active when the drain began.
-fn is_held_by_roll(member: &Member, drain_began_at: Millis) -> bool {
+fn is_held_by_roll(member: &RollMember, drain_began_at: Millis) -> bool {
     match member.phase {
-        Phase::MovingVolumes | Phase::Draining | Phase::RunningHook | Phase::Returning => true,
-        Phase::Restoring => false,
+        RollPhase::MovingVolumes
+        | RollPhase::Draining
+        | RollPhase::RunningHook
+        | RollPhase::Returning => true,
+        RollPhase::Restoring => false,
         // `since` is the start of the phase that failed.
-        Phase::Failed => drain_began_at <= member.since,
+        RollPhase::Failed => drain_began_at <= member.since,
     }
 }
 
@@ -528,8 +550,8 @@ pub(crate) fn end_after_restore(state: &State, now: Millis) -> Vec<Command> {
     for mut record in rows::running(state) {
         let mut changes = Changes::default();
         record.data.end_all(
-            Status::Stopped,
-            Status::Stopped,
+            ExperimentStatus::Stopped,
+            ExperimentStatus::Stopped,
             "The control plane was restored.",
             now,
         );

@@ -14,7 +14,7 @@ pub type Texts = BTreeMap<String, String>;
 pub struct Template {
     pub role_arn: String,
     pub stop_conditions: Vec<StopCondition>,
-    pub targets: BTreeMap<String, Target>,
+    pub targets: BTreeMap<String, ExperimentTarget>,
     pub actions: BTreeMap<String, Action>,
     pub experiment_options: Options,
 }
@@ -28,7 +28,7 @@ pub struct StopCondition {
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Target {
+pub struct ExperimentTarget {
     pub resource_type: String,
     pub selection_mode: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -90,7 +90,7 @@ impl Resource for StoredTemplate {
 /// The status of an experiment or an action.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Status {
+pub enum ExperimentStatus {
     #[default]
     Pending,
     Initiating,
@@ -106,7 +106,7 @@ pub enum Status {
 /// How far an experiment or an action has got.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Progress {
-    pub status: Status,
+    pub status: ExperimentStatus,
     pub reason: String,
     /// When `status` last changed.
     pub since: Millis,
@@ -114,13 +114,16 @@ pub struct Progress {
 }
 
 impl Progress {
-    pub(super) fn enter(&mut self, status: Status, reason: &str, now: Millis) {
+    pub(super) fn enter(&mut self, status: ExperimentStatus, reason: &str, now: Millis) {
         /// The limit of FIS's model.
         const REASON_CHARS_MAX: usize = 512;
         self.status = status;
         self.reason = reason.chars().take(REASON_CHARS_MAX).collect();
         self.since = now;
-        if matches!(status, Status::Initiating | Status::Running) {
+        if matches!(
+            status,
+            ExperimentStatus::Initiating | ExperimentStatus::Running
+        ) {
             self.started_at = Some(now);
         }
     }
@@ -129,7 +132,10 @@ impl Progress {
     pub fn ended_at(&self) -> Option<Millis> {
         let is_open = matches!(
             self.status,
-            Status::Pending | Status::Initiating | Status::Running | Status::Stopping
+            ExperimentStatus::Pending
+                | ExperimentStatus::Initiating
+                | ExperimentStatus::Running
+                | ExperimentStatus::Stopping
         );
         (!is_open).then_some(self.since)
     }

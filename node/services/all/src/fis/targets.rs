@@ -11,17 +11,17 @@ use quorate_core::state::{
 use quorate_resources::experiment::Amount;
 use quorate_resources::fault::{CAPABILITY, Fault, NETEM_CAPABILITY};
 use quorate_services_base::access::{self, Author};
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::{Caller, Context};
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::records::{Record, object};
 use quorate_services_base::request::derived_id;
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use quorate_services_ecs::ecs::render::task::TaskJson;
 use quorate_services_identity::iam::task_roles::TaskRoles;
 use serde_json::{Value, json};
 
 use super::actions::{CLUSTER, Effect};
-use super::rows::{Experiment, Selected, Target};
+use super::rows::{Experiment, ExperimentTarget, Selected};
 use super::{PRINCIPAL, arn_of, injections};
 
 /// The role with the ARN's name and path. `iam:PassRole` was checked for that path, so a role with another path does not count.
@@ -92,7 +92,7 @@ impl<'a> Role<'a> {
     }
 
     /// The resources that a target selects, among those that the role may describe.
-    pub(super) fn resolve(&self, name: &str, target: &Target) -> Vec<Selected> {
+    pub(super) fn resolve(&self, name: &str, target: &ExperimentTarget) -> Vec<Selected> {
         let cx = self.cx;
         let aliases = AccountAliases::of(cx.state, cx.arn_scope);
         let arns = Vec::from_iter(target.resource_arns.iter().map(|it| aliases.resolve(it)));
@@ -120,15 +120,15 @@ impl<'a> Role<'a> {
     }
 
     /// Refuses a target with an ARN that names no resource. A resource that the role may not describe gets the same message.
-    pub(super) fn check_arns(&self, name: &str, target: &Target) -> Result<(), String> {
+    pub(super) fn check_arns(&self, name: &str, target: &ExperimentTarget) -> Result<(), String> {
         if target.resource_arns.is_empty() {
             return Ok(());
         }
-        let by_arns = Target {
+        let by_arns = ExperimentTarget {
             resource_type: target.resource_type.clone(),
             selection_mode: "ALL".to_owned(),
             resource_arns: target.resource_arns.clone(),
-            ..Target::default()
+            ..ExperimentTarget::default()
         };
         let found = self.resolve(name, &by_arns);
         let aliases = AccountAliases::of(self.cx.state, self.cx.arn_scope);
@@ -149,7 +149,7 @@ impl<'a> Role<'a> {
     }
 
     /// Says why [`Self::resolve`] found nothing. It does not reveal resources that the role may not describe.
-    pub(super) fn why_empty(&self, name: &str, target: &Target) -> String {
+    pub(super) fn why_empty(&self, name: &str, target: &ExperimentTarget) -> String {
         let mut wider = target.clone();
         "ALL".clone_into(&mut wider.selection_mode);
         let count = self.resolve(name, &wider).len();
@@ -221,7 +221,7 @@ pub(super) fn is_running(task: &Task) -> bool {
 }
 
 /// The resources that have the target's type, tags and parameters.
-fn candidates(cx: &Context<'_>, target: &Target) -> Vec<Selected> {
+fn candidates(cx: &Context<'_>, target: &ExperimentTarget) -> Vec<Selected> {
     let has_tags = |tags: &Tags| {
         target
             .resource_tags

@@ -13,7 +13,9 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::catalog::RESOURCE_TYPES;
-use super::rows::{Action, Options, StopCondition, StoredTemplate, Target, Template, Texts};
+use super::rows::{
+    Action, ExperimentTarget, Options, StopCondition, StoredTemplate, Template, Texts,
+};
 use super::{IdRequest, actions, find, new_id, page, render};
 
 /// FIS's limit of actions in a template. Quorate applies it to targets and stop conditions too.
@@ -30,7 +32,7 @@ pub(super) struct Request {
     description: Option<String>,
     role_arn: Option<String>,
     stop_conditions: Option<Vec<StopCondition>>,
-    targets: Option<BTreeMap<String, Target>>,
+    targets: Option<BTreeMap<String, ExperimentTarget>>,
     actions: Option<BTreeMap<String, Action>>,
     experiment_options: Option<Options>,
 }
@@ -124,7 +126,7 @@ fn check_action(template: &Template, action: &Action) -> Result<(), String> {
         template
             .targets
             .get(name)
-            .map_or("", |it: &Target| it.resource_type.as_str())
+            .map_or("", |it: &ExperimentTarget| it.resource_type.as_str())
     };
     match wanted {
         _ if action
@@ -142,7 +144,7 @@ fn check_action(template: &Template, action: &Action) -> Result<(), String> {
     }
 }
 
-fn check_target(target: &Target) -> Result<(), String> {
+fn check_target(target: &ExperimentTarget) -> Result<(), String> {
     let kind = &target.resource_type;
     let known = RESOURCE_TYPES.iter().find(|it| it.0 == kind);
     let (.., parameters) = known.ok_or_else(|| {

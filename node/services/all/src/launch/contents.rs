@@ -20,7 +20,7 @@ use quorate_services_images::ecr::access::{
     READ_UPLOAD, UPLOADS_PREFIX, check_upload_owner, needs_to_pull,
 };
 
-use super::Launch;
+use super::RequestedLaunch;
 
 fn secrets_of(cx: &Context<'_>, definition: &RegisteredDefinition) -> Vec<Need> {
     let containers = definition.features().containers.iter();
@@ -38,7 +38,7 @@ fn images_of(cx: &Context<'_>, definition: &RegisteredDefinition) -> Vec<Need> {
         .collect()
 }
 
-impl Launch<'_> {
+impl RequestedLaunch<'_> {
     /// Removes the needs for which the execution role takes the caller's place. `used_by` gives a definition's needs of the same kind.
     fn leave_to_role(
         &self,

@@ -1,8 +1,9 @@
 //! Checks the images of a deployment that stops the old task before it starts the new task.
 
 use quorate_resources::task_definition::TaskDefinition;
+use quorate_services_base::access;
 use quorate_services_base::context::Context;
-use quorate_services_base::{access, image_rows};
+use quorate_services_base::shared_rows::image_rows;
 use quorate_services_images::ecr::access::needs_to_pull;
 use quorate_services_images::ecr::names::ImageName;
 

@@ -49,7 +49,7 @@ impl Authorized {
 }
 
 /// Tasks that are to start, now or whenever their service needs them.
-pub(crate) struct Launch<'a> {
+pub(crate) struct RequestedLaunch<'a> {
     definition: &'a RegisteredDefinition,
     overrides: Members,
     cluster: &'a ClusterName,
@@ -77,9 +77,9 @@ fn check_run(
     input: impl FnOnce() -> Result<Input, Exception>,
     ask: &quorate_core::run_request::RunTaskRequest,
 ) -> Result<(), Exception> {
-    let launch = Launch {
+    let launch = RequestedLaunch {
         is_fargate: is_fargate(&ask.launch_type, ask.strategy.iter().map(|it| &it.provider)),
-        ..Launch::new(
+        ..RequestedLaunch::new(
             definition(cx, &ask.definition)?,
             ask.overrides_document.object(),
             &ask.cluster,
@@ -122,12 +122,12 @@ fn check_launches(
         ..
     }) = deploy
     {
-        let launch = Launch {
+        let launch = RequestedLaunch {
             is_fargate: is_fargate(
                 &revision.launch_type,
                 revision.strategy.iter().map(|it| &it.provider),
             ),
-            ..Launch::new(
+            ..RequestedLaunch::new(
                 definition(cx, &revision.definition)?,
                 Map::new(),
                 &key.cluster,
@@ -189,7 +189,8 @@ fn check_hooks(
         else {
             continue;
         };
-        let launch = Launch::new(definition(cx, id)?, task.overrides.object(), &key.cluster);
+        let launch =
+            RequestedLaunch::new(definition(cx, id)?, task.overrides.object(), &key.cluster);
         let decide = |cx: &Context<'_>| {
             launch.check_as_run_task(cx, &key.cluster)?;
             launch.check_files(cx)
@@ -260,7 +261,7 @@ fn runs_processes(instance: &Instance) -> bool {
             .is_some_and(|runtime| runtime == "process")
 }
 
-impl<'a> Launch<'a> {
+impl<'a> RequestedLaunch<'a> {
     pub(crate) fn new(
         definition: &'a RegisteredDefinition,
         overrides: Members,

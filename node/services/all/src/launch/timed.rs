@@ -21,7 +21,7 @@ use quorate_services_base::operation::Operation;
 use quorate_services_base::records::Resource as _;
 use quorate_services_base::request::Given as _;
 
-use super::{Launch, explained, sharing};
+use super::{RequestedLaunch, explained, sharing};
 
 pub(super) fn check(
     cx: &Context<'_>,
@@ -174,7 +174,7 @@ fn check_revision(
         .iter()
         .chain(template)
         .find_map(|given| serde_json::from_str(given).ok());
-    let mut launch = Launch::new(definition, overrides.unwrap_or_default(), &cluster);
+    let mut launch = RequestedLaunch::new(definition, overrides.unwrap_or_default(), &cluster);
     // Without a launch type, the cluster's strategy may choose Fargate.
     let launch_type = target
         .ecs_parameters

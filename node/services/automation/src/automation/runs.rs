@@ -19,7 +19,7 @@ const REASON_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Status {
+pub enum RunStatus {
     #[default]
     Pending,
     Running,
@@ -35,7 +35,7 @@ pub enum Status {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Run {
-    pub status: Status,
+    pub status: RunStatus,
     /// Why it waits, or why it did not succeed.
     pub reason: String,
     /// The `Id` of a rule's target.
@@ -55,7 +55,7 @@ pub struct Run {
     pub stopped: usize,
     pub exit_code: Option<i32>,
     /// The status that the run gets once all its tasks have stopped. `None` means SUCCEEDED.
-    pub verdict: Option<Status>,
+    pub verdict: Option<RunStatus>,
     /// Whether the run has reserved a slot under its destination's rate limit.
     pub has_slot: bool,
     /// What to invoke. Set only while the run is pending.
@@ -106,7 +106,7 @@ impl Run {
         self.reason = reason;
     }
 
-    pub fn finish(run: &mut Record<Self>, now: Millis, status: Status, reason: String) {
+    pub fn finish(run: &mut Record<Self>, now: Millis, status: RunStatus, reason: String) {
         (run.data.status, run.data.ended_at, run.data.invocation) = (status, Some(now), None);
         (run.due_at, run.expires_at) = (None, Some(now.plus_ms(KEPT_MS)));
         run.data.on_failure = None;
@@ -121,7 +121,7 @@ impl Run {
         let reason = format!("its task failed, and it starts again: {}", run.data.reason);
         run.due_at = Some(now.plus_ms(pause_ms));
         run.data = Self {
-            status: Status::Pending,
+            status: RunStatus::Pending,
             deadline: now.plus_ms(pause_ms + invocation.age_max_ms()),
             stopped: 0,
             exit_code: None,
@@ -142,7 +142,7 @@ impl Run {
         reason: String,
     ) {
         if run.data.failures > retries_max || now >= run.data.deadline {
-            return Self::finish(run, now, Status::Failed, reason);
+            return Self::finish(run, now, RunStatus::Failed, reason);
         }
         let backoff = quorate_resources::backoff::Backoff::new(1000, pause_max_s * 1000);
         let pause_ms = backoff.pause_ms(run.data.attempts.saturating_sub(1));
@@ -176,7 +176,7 @@ pub(crate) fn delete_all(state: &State, source: &str, history: bool, changes: &m
         let Some(mut run) = Record::<Run>::of(row) else {
             continue;
         };
-        if run.data.status == Status::Pending || history && is_finished(row) {
+        if run.data.status == RunStatus::Pending || history && is_finished(row) {
             changes.delete(&run);
         } else if run.data.on_failure.take().is_some() {
             changes.put(&run);
@@ -240,7 +240,7 @@ impl RunHistory {
             Run::finish(
                 &mut run,
                 now,
-                Status::Failed,
+                RunStatus::Failed,
                 format!("{UNFINISHED_MAX} earlier runs have not ended"),
             );
         }

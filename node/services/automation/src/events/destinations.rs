@@ -32,7 +32,7 @@ const RATE_DEFAULT: u64 = 300;
 
 /// An API destination. The row's id is its name.
 #[derive(Serialize, Deserialize)]
-pub struct Destination {
+pub struct ApiDestinationRow {
     #[serde(rename = "shown")]
     settings: ApiDestination,
     /// When its rate limit allows the next call.
@@ -42,7 +42,7 @@ pub struct Destination {
     is_guarded: bool,
 }
 
-impl Resource for Destination {
+impl Resource for ApiDestinationRow {
     const KIND: &'static str = "events:api-destination";
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Described {
     api_destination_state: &'static str,
 }
 
-impl Destination {
+impl ApiDestinationRow {
     /// Reserves the next slot under the rate limit, and returns its time.
     pub fn reserve_slot(&mut self, now: Millis) -> Millis {
         // A slot that far ahead was reserved by a wrong clock.
@@ -201,7 +201,7 @@ pub(super) fn connection_need(
     operation: &Operation,
     input: &serde_json::Map<String, Value>,
 ) -> Option<Need> {
-    let stored = Record::<Destination>::get(cx.state, texts(input, "Name").next()?);
+    let stored = Record::<ApiDestinationRow>::get(cx.state, texts(input, "Name").next()?);
     let stored = stored.as_ref().map(|stored| &stored.data.settings);
     let is_kept = |member, stored: Option<&String>| {
         texts(input, member).all(|given| stored.is_some_and(|stored| stored == given))
@@ -226,8 +226,8 @@ pub(super) fn connection_need(
 }
 
 /// Finds a destination by ARN. Fails if its name now belongs to another destination.
-pub fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<Destination>, Exception> {
-    find::<Destination>(cx, name_in(arn))
+pub fn with_arn(cx: &Context<'_>, arn: &str) -> Result<Record<ApiDestinationRow>, Exception> {
+    find::<ApiDestinationRow>(cx, name_in(arn))
         .ok()
         .filter(|one| one.data.settings.api_destination_arn == arn)
         .ok_or_else(|| not_found(arn))
@@ -242,7 +242,7 @@ pub(super) fn create(
     let now = cx.now.as_epoch_seconds();
     let settings = ApiDestination {
         name: request.name.clone(),
-        api_destination_arn: new_arn::<Destination>(cx, &request.name)?,
+        api_destination_arn: new_arn::<ApiDestinationRow>(cx, &request.name)?,
         description: None,
         connection_arn: String::new(),
         invocation_endpoint: String::new(),
@@ -255,7 +255,7 @@ pub(super) fn create(
         cx,
         Record::new(
             &request.name,
-            Destination {
+            ApiDestinationRow {
                 settings,
                 next_slot: Millis(0),
                 is_guarded: true,
@@ -277,7 +277,7 @@ pub(super) fn update(
 /// Applies the request and stores the destination. Omitted members keep their values.
 fn save(
     cx: &Context<'_>,
-    mut destination: Record<Destination>,
+    mut destination: Record<ApiDestinationRow>,
     request: UpdateApiDestinationRequest,
     changes: &mut Changes,
 ) -> Result<Described, Exception> {
@@ -316,7 +316,7 @@ pub(super) fn delete(
     request: DescribeApiDestinationRequest,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    changes.delete(&find::<Destination>(cx, &request.name)?);
+    changes.delete(&find::<ApiDestinationRow>(cx, &request.name)?);
     Ok(Empty {})
 }
 
@@ -324,7 +324,9 @@ pub(super) fn describe(
     cx: &Context<'_>,
     request: DescribeApiDestinationRequest,
 ) -> Result<Described, Exception> {
-    Ok(find::<Destination>(cx, &request.name)?.data.render(cx))
+    Ok(find::<ApiDestinationRow>(cx, &request.name)?
+        .data
+        .render(cx))
 }
 
 pub(super) fn list(
@@ -333,7 +335,7 @@ pub(super) fn list(
     paging: &Paging,
 ) -> Result<ListApiDestinationsResponse, Exception> {
     let connection = request.connection_arn.given();
-    let found = Record::<Destination>::list(cx.state, request.name_prefix.or_empty())
+    let found = Record::<ApiDestinationRow>::list(cx.state, request.name_prefix.or_empty())
         .filter(|one| connection.is_none_or(|arn| one.data.settings.connection_arn == arn));
     let page = paging.page(Order::Ascending, found, |one| one.id().to_owned())?;
     Ok(ListApiDestinationsResponse {

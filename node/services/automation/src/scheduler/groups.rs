@@ -18,13 +18,13 @@ use super::types::*;
 pub(super) const DEFAULT: &str = "default";
 
 #[derive(Default, Serialize, Deserialize)]
-pub struct Group {
+pub struct ScheduleGroupRow {
     created_at: Option<Millis>,
     /// The `ClientToken` of CreateScheduleGroup.
     token: Option<String>,
 }
 
-impl Resource for Group {
+impl Resource for ScheduleGroupRow {
     const KIND: &'static str = "scheduler:schedule-group";
 }
 
@@ -46,20 +46,20 @@ pub(super) fn create(
             format!("Schedule group {name} already exists."),
         ));
     }
-    if Record::<Group>::list(cx.state, "").count()
-        >= quorate_services_base::quotas::limit(cx.state, Group::KIND)
+    if Record::<ScheduleGroupRow>::list(cx.state, "").count()
+        >= quorate_services_base::quotas::limit(cx.state, ScheduleGroupRow::KIND)
     {
         return Err(Exception::new(
             Kind::Modeled("ServiceQuotaExceededException"),
             format!(
                 "An account can have at most {} schedule groups.",
-                quorate_services_base::quotas::limit(cx.state, Group::KIND)
+                quorate_services_base::quotas::limit(cx.state, ScheduleGroupRow::KIND)
             ),
         ));
     }
     let mut group = Record::new(
         name,
-        Group {
+        ScheduleGroupRow {
             created_at: Some(cx.now),
             token: token.map(str::to_owned),
         },
@@ -93,11 +93,11 @@ pub(super) fn list(
     paging: &Paging,
 ) -> Result<ListScheduleGroupsOutput, Exception> {
     let prefix = request.name_prefix.or_empty();
-    let mut groups: Vec<Record<Group>> = Record::list(cx.state, prefix).collect();
+    let mut groups: Vec<Record<ScheduleGroupRow>> = Record::list(cx.state, prefix).collect();
     groups.extend(
         DEFAULT
             .starts_with(prefix)
-            .then(|| Record::new(DEFAULT, Group::default())),
+            .then(|| Record::new(DEFAULT, ScheduleGroupRow::default())),
     );
     groups.sort_by(|a, b| a.id().cmp(b.id()));
     let page = paging.page(Order::Ascending, groups.iter(), |group| {
@@ -126,14 +126,14 @@ pub(super) fn key_of(cx: &Context<'_>, name: &str) -> Result<Option<RowKey>, Exc
     find(cx, name).map(|group| (name != DEFAULT).then_some(group.key))
 }
 
-fn find(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception> {
+fn find(cx: &Context<'_>, name: &str) -> Result<Record<ScheduleGroupRow>, Exception> {
     if name == DEFAULT {
-        return Ok(Record::new(DEFAULT, Group::default()));
+        return Ok(Record::new(DEFAULT, ScheduleGroupRow::default()));
     }
     find_stored(cx, name)
 }
 
-fn find_stored(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception> {
+fn find_stored(cx: &Context<'_>, name: &str) -> Result<Record<ScheduleGroupRow>, Exception> {
     if name == DEFAULT {
         return Err(Exception::new(
             Kind::VALIDATION,
@@ -152,7 +152,7 @@ pub(super) fn group_arn(cx: &Context<'_>, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &format!("schedule-group/{name}"))
 }
 
-fn summary(cx: &Context<'_>, group: &Record<Group>) -> ScheduleGroupSummary {
+fn summary(cx: &Context<'_>, group: &Record<ScheduleGroupRow>) -> ScheduleGroupSummary {
     let created = group.data.created_at.map(Millis::as_epoch_seconds);
     ScheduleGroupSummary {
         arn: group_arn(cx, group.id()),

@@ -17,7 +17,7 @@ pub fn may_remove_administrator(cx: &Context<'_>, operation: &Operation) -> bool
             "UpdateAccessKey" | "DeleteAccessKey" | "ExpireAccessKey" | "CreateLimitedUser"
         );
     changes_rights
-        && operation.kind() == operation::Kind::Write
+        && operation.kind() == operation::OperationKind::Write
         && !cx.keychain.has_keys_in_settings()
 }
 

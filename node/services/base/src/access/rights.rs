@@ -12,10 +12,10 @@ use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 
 use super::{Need, is_active};
-use crate::account_aliases::AccountAliases;
 use crate::context::Context;
 use crate::identity::rows::{DENY_ALL, Entity, EntityKind, default_document};
 use crate::records::{Record, is_unreadable};
+use crate::shared_rows::account_aliases::AccountAliases;
 
 /// The cache is emptied when it has this many principals.
 const CACHED_MAX: usize = 4096;

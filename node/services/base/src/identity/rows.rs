@@ -185,7 +185,7 @@ impl Record<Entity> {
     /// A role's trust policy, in which the principals of aliased accounts are those of this account.
     pub fn trust_with(
         &self,
-        aliases: &crate::account_aliases::AccountAliases<'_>,
+        aliases: &crate::shared_rows::account_aliases::AccountAliases<'_>,
     ) -> Option<Policy> {
         Policy::parse(
             &aliases.resolve_policy(self.data.trust_policy.as_ref()?),

@@ -134,7 +134,7 @@ fn used(state: &State, name: &str) -> usize {
         "ecs:task" => length(&state.tasks()),
         "ecs:task-definition" => length(&state.definitions()),
         "iam:access-key" => length(&state.access_keys()),
-        BLOB_MIB => crate::blobs::used_bytes(state).div_ceil(1 << 20) as usize,
+        BLOB_MIB => crate::shared_rows::blobs::used_bytes(state).div_ceil(1 << 20) as usize,
         CLUSTER_MIB => clusters::largest_mib(state),
         kind => state.table().count(kind),
     }

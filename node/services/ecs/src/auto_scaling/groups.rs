@@ -281,7 +281,7 @@ fn instances(cx: &Context<'_>, group: &Group) -> Vec<(String, Value)> {
         json!({
             "InstanceId": it.id.to_string(),
             "AutoScalingGroupName": group.name(),
-            "AvailabilityZone": quorate_services_base::instances::zone(cx.arn_scope, it),
+            "AvailabilityZone": quorate_services_base::ecs_state::instances::zone(cx.arn_scope, it),
             "InstanceType": it.attribute("ecs.instance-type").unwrap_or("external"),
             "LifecycleState": if it.status == InstanceStatus::Draining && created.contains(&it.id) { "Terminating" } else { "InService" },
             "HealthStatus": if it.connected { "Healthy" } else { "Unhealthy" },

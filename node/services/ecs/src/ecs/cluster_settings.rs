@@ -6,7 +6,7 @@ use quorate_services_base::context::Context;
 use serde::Deserialize;
 
 use super::refusals;
-use super::strategy::{self, Item};
+use super::strategy::{self, GivenStrategyItem};
 
 /// The values of the `containerInsights` setting.
 const INSIGHTS: [&str; 3] = ["enhanced", "enabled", "disabled"];
@@ -39,7 +39,7 @@ const ATTACHED_MAX: usize = 20;
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct ClusterCapacityRequest {
     capacity_providers: Vec<String>,
-    default_capacity_provider_strategy: Vec<Item>,
+    default_capacity_provider_strategy: Vec<GivenStrategyItem>,
 }
 
 impl ClusterCapacityRequest {

@@ -8,8 +8,8 @@ use quorate_core::documents::{Document, Tags, tags};
 use quorate_core::ids::ClusterName;
 use quorate_core::state::ClusterStatus;
 use quorate_core::{Command, Reply};
-pub use quorate_services_base::clusters::{active, existing, named};
 use quorate_services_base::context::{Context, Intent, Outcome};
+pub use quorate_services_base::ecs_state::clusters::{active, existing, named};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

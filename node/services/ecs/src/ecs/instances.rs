@@ -8,7 +8,7 @@ use quorate_core::placement::Facts;
 use quorate_core::state::{Cluster, Instance, InstanceStatus};
 use quorate_core::{Command, Reply};
 use quorate_services_base::context::{Context, Intent, Outcome};
-pub use quorate_services_base::instances::{find, named};
+pub use quorate_services_base::ecs_state::instances::{find, named};
 use serde::{Deserialize, Serialize};
 
 use super::render::instance::{Include, InstanceJson};

@@ -19,7 +19,7 @@ use super::overrides::TaskOverrides;
 use super::placement::PlacementRequest;
 use super::render::task::TaskJson;
 use super::render::{self, Failure};
-use super::strategy::{self, Item, LAUNCH_TYPE_DEFAULT, Launch};
+use super::strategy::{self, GivenStrategyItem, LAUNCH_TYPE_DEFAULT, LaunchCapacity};
 use super::tasks::TasksAnswer;
 use super::{clusters, definitions, instances, launch_volumes, network, refusals, unsupported};
 
@@ -55,7 +55,7 @@ struct LaunchRequest {
     enable_execute_command: bool,
     launch_type: Option<String>,
     platform_version: String,
-    capacity_provider_strategy: Vec<Item>,
+    capacity_provider_strategy: Vec<GivenStrategyItem>,
     #[serde(flatten)]
     placement: PlacementRequest,
     network_configuration: Option<Value>,
@@ -122,7 +122,7 @@ pub fn start(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let cluster = clusters::active(cx, &name)?;
     let definition = definitions::usable(cx, &wanted.task_definition)?;
     let (chosen, missing) = wanted.chosen(cx, cluster)?;
-    let launch = Launch {
+    let launch = LaunchCapacity {
         launch_type: LAUNCH_TYPE_DEFAULT.to_owned(),
         strategy: Vec::new(),
     };
@@ -289,7 +289,7 @@ impl LaunchRequest {
         cx: &Context<'_>,
         cluster: &Cluster,
         definition: &RegisteredDefinition,
-    ) -> Result<Launch, Exception> {
+    ) -> Result<LaunchCapacity, Exception> {
         let launch_type = self.launch_type.as_deref();
         let items = &self.capacity_provider_strategy;
         let launch = strategy::launch(cx, cluster, launch_type, items)?;
@@ -303,7 +303,7 @@ impl LaunchRequest {
         cx: &Context<'_>,
         cluster: &Cluster,
         definition: &RegisteredDefinition,
-        launch: Launch,
+        launch: LaunchCapacity,
     ) -> Result<RunTaskRequest, Exception> {
         unsupported::check_runnable(definition)?;
         quorate_services_identity::iam::task_roles::TaskRoles::of(cx)

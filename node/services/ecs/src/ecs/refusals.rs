@@ -8,8 +8,8 @@ use quorate_core::placement::Refused;
 use quorate_core::table::TransactionError;
 use quorate_core::{ArnScope, Rejection, State};
 use quorate_resources::reason::ErrorReason;
-pub(crate) use quorate_services_base::clusters::invalid_reference as reference;
-pub(crate) use quorate_services_base::instances::instance_not_found;
+pub(crate) use quorate_services_base::ecs_state::clusters::invalid_reference as reference;
+pub(crate) use quorate_services_base::ecs_state::instances::instance_not_found;
 
 use super::render::Failure;
 

@@ -22,7 +22,7 @@ const STRATEGY: &str = "capacityProviderStrategy";
 /// An entry of `capacityProviderStrategy`. The listener has checked the ranges of its numbers.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Item {
+pub(crate) struct GivenStrategyItem {
     capacity_provider: String,
     base: Option<u64>,
     weight: Option<u64>,
@@ -30,14 +30,14 @@ pub(crate) struct Item {
 
 /// The capacity that tasks run on.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Launch {
+pub(crate) struct LaunchCapacity {
     /// EC2, EXTERNAL or FARGATE.
     pub(crate) launch_type: String,
     /// The providers that the tasks are distributed over. Empty if only the launch type applies.
     pub(crate) strategy: Vec<StrategyItem>,
 }
 
-impl Launch {
+impl LaunchCapacity {
     /// Restricts the launch type FARGATE to Fargate's instances. With a strategy, each provider has its own restriction.
     pub(crate) fn rules(&self, rules: Rules) -> Rules {
         if self.launch_type == ProviderName::FARGATE && self.strategy.is_empty() {
@@ -49,8 +49,11 @@ impl Launch {
 }
 
 /// Parses a strategy without checking it against a cluster. A missing weight is stored and returned as 0, as Terraform expects.
-pub(crate) fn read(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>, Exception> {
-    let read = |item: &Item| {
+pub(crate) fn read(
+    cx: &Context<'_>,
+    items: &[GivenStrategyItem],
+) -> Result<Vec<StrategyItem>, Exception> {
+    let read = |item: &GivenStrategyItem| {
         Ok(StrategyItem {
             provider: provider(cx, &item.capacity_provider)?,
             base: item.base.unwrap_or(0),
@@ -63,7 +66,10 @@ pub(crate) fn read(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>
 }
 
 /// Parses a strategy that will launch tasks, and so needs a weight above zero.
-fn read_weighted(cx: &Context<'_>, items: &[Item]) -> Result<Vec<StrategyItem>, Exception> {
+fn read_weighted(
+    cx: &Context<'_>,
+    items: &[GivenStrategyItem],
+) -> Result<Vec<StrategyItem>, Exception> {
     let strategy = read(cx, items)?;
     check_weights(&strategy).map_err(|error| refusals::strategy(&error))?;
     Ok(strategy)
@@ -90,10 +96,10 @@ pub(crate) fn launch(
     cx: &Context<'_>,
     cluster: &Cluster,
     launch_type: Option<&str>,
-    items: &[Item],
-) -> Result<Launch, Exception> {
+    items: &[GivenStrategyItem],
+) -> Result<LaunchCapacity, Exception> {
     check_either(launch_type, items)?;
-    let by_type = |launch_type: &str| Launch {
+    let by_type = |launch_type: &str| LaunchCapacity {
         launch_type: launch_type.to_owned(),
         strategy: Vec::new(),
     };
@@ -114,7 +120,7 @@ pub(crate) fn launch(
     }
     Ok(match strategy.first() {
         None => by_type(LAUNCH_TYPE_DEFAULT),
-        Some(first) => Launch {
+        Some(first) => LaunchCapacity {
             launch_type: first.provider.launch_type().to_owned(),
             strategy,
         },
@@ -126,7 +132,7 @@ pub(crate) fn of_revision(
     cx: &Context<'_>,
     cluster: &Cluster,
     members: &mut Map<String, Value>,
-) -> Result<Launch, Exception> {
+) -> Result<LaunchCapacity, Exception> {
     let launch_type = members.remove(LAUNCH_TYPE);
     let items = items(members.remove(STRATEGY))?;
     let launch_type = launch_type.as_ref().and_then(Value::as_str);
@@ -171,14 +177,15 @@ pub(crate) fn of_update(
     })
 }
 
-fn items(value: Option<Value>) -> Result<Vec<Item>, Exception> {
+fn items(value: Option<Value>) -> Result<Vec<GivenStrategyItem>, Exception> {
     let items = value.map(serde_json::from_value).transpose();
-    let items: Option<Vec<Item>> = items.map_err(|error| unreadable("input", &error))?;
+    let items: Option<Vec<GivenStrategyItem>> =
+        items.map_err(|error| unreadable("input", &error))?;
     Ok(items.unwrap_or_default())
 }
 
 /// As in ECS, a daemon service cannot use a strategy, because it runs one task per instance, or FARGATE, which has no instances of its own.
-pub(crate) fn refuse_daemon(launch: &Launch) -> Result<(), Exception> {
+pub(crate) fn refuse_daemon(launch: &LaunchCapacity) -> Result<(), Exception> {
     let what = if !launch.strategy.is_empty() {
         "a capacity provider strategy"
     } else if launch.launch_type == ProviderName::FARGATE {
@@ -192,7 +199,10 @@ pub(crate) fn refuse_daemon(launch: &Launch) -> Result<(), Exception> {
 }
 
 /// As in ECS, rejects a request that has both a launch type and a strategy.
-pub(crate) fn check_either(launch_type: Option<&str>, items: &[Item]) -> Result<(), Exception> {
+pub(crate) fn check_either(
+    launch_type: Option<&str>,
+    items: &[GivenStrategyItem],
+) -> Result<(), Exception> {
     if launch_type.is_some() && !items.is_empty() {
         return Err(Exception::invalid_parameter(
             "Specifying both a launch type and capacity provider strategy is not supported. Remove one and try again.",
@@ -213,7 +223,7 @@ pub(crate) fn is_known_platform(version: &str) -> bool {
 /// left the launch type to Quorate.
 pub(crate) fn check_compatible(
     definition: &RegisteredDefinition,
-    launch: &Launch,
+    launch: &LaunchCapacity,
     is_asked: bool,
 ) -> Result<(), Exception> {
     if !is_asked && launch.strategy.is_empty() {

@@ -30,7 +30,7 @@ pub struct HookRun {
     name: String,
     timeout_s: u64,
     requested_at: Millis,
-    status: Status,
+    status: HookStatus,
 }
 
 impl Resource for HookRun {
@@ -38,7 +38,7 @@ impl Resource for HookRun {
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub enum Status {
+pub enum HookStatus {
     Pending,
     Running,
     Succeeded,
@@ -50,10 +50,10 @@ impl HookRun {
         (state.table().count(Self::KIND) > 0).then(|| Record::get(state, &instance.to_string()))?
     }
 
-    pub fn status(&self, now: Millis) -> Status {
+    pub fn status(&self, now: Millis) -> HookStatus {
         let is_overdue = now.since_ms(self.requested_at) > self.timeout_s * 1000 + REPORT_GRACE_MS;
         match self.status {
-            Status::Pending | Status::Running if is_overdue => Status::Failed {
+            HookStatus::Pending | HookStatus::Running if is_overdue => HookStatus::Failed {
                 error: format!("the agent reported no result within {} s", self.timeout_s),
                 output: String::new(),
             },
@@ -62,7 +62,7 @@ impl HookRun {
     }
 
     pub fn is_open(&self, now: Millis) -> bool {
-        matches!(self.status(now), Status::Pending | Status::Running)
+        matches!(self.status(now), HookStatus::Pending | HookStatus::Running)
     }
 }
 
@@ -92,7 +92,7 @@ pub fn request(
         name: name.to_owned(),
         timeout_s,
         requested_at: cx.now,
-        status: Status::Pending,
+        status: HookStatus::Pending,
     };
     let mut record = match HookRun::of(cx.state, instance) {
         Some(before) if before.data.is_open(cx.now) => return false,
@@ -120,7 +120,7 @@ pub fn exchange(
         .data
         .timeout_s
         .saturating_sub(now.since_ms(run.data.requested_at) / 1000);
-    if timeout_s == 0 && run.data.status == Status::Pending && report.is_none() {
+    if timeout_s == 0 && run.data.status == HookStatus::Pending && report.is_none() {
         return (None, None);
     }
     let request = HookRequest {
@@ -134,9 +134,9 @@ pub fn exchange(
         .map(|report| match report {
             HookReport {
                 has_ended: false, ..
-            } => Status::Running,
-            HookReport { error, .. } if error.is_empty() => Status::Succeeded,
-            HookReport { error, output, .. } => Status::Failed {
+            } => HookStatus::Running,
+            HookReport { error, .. } if error.is_empty() => HookStatus::Succeeded,
+            HookReport { error, output, .. } => HookStatus::Failed {
                 error: cut(&error),
                 output: cut(&output),
             },
@@ -159,11 +159,11 @@ pub(crate) fn update_status(
 ) -> Option<(&'static str, Option<String>)> {
     let run = HookRun::of(state, instance).filter(|run| run.data.name == UPDATE)?;
     Some(match run.data.status(state.now()) {
-        Status::Pending => ("PENDING", None),
-        Status::Running => ("UPDATING", None),
-        Status::Succeeded => ("UPDATED", None),
+        HookStatus::Pending => ("PENDING", None),
+        HookStatus::Running => ("UPDATING", None),
+        HookStatus::Succeeded => ("UPDATED", None),
         // Every viewer can read this reason, and the output of a root command may have passwords.
-        Status::Failed { error, .. } => (
+        HookStatus::Failed { error, .. } => (
             "FAILED",
             Some(format!(
                 "The update hook failed: {error}. Its output is in hook/output in the agent's data directory."

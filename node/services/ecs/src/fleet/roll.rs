@@ -19,14 +19,14 @@ pub struct Roll {
     /// The instances to roll. Empty means all instances that were registered at the start.
     pub(super) only: Vec<InstanceId>,
     pub(super) started_at: Millis,
-    pub status: Status,
+    pub status: RollStatus,
     pub reason: String,
     /// The end of the failed hook's output.
     pub output: String,
     pub done: usize,
     /// The zone and id of the last instance that the roll started on.
     pub cursor: Option<(String, InstanceId)>,
-    pub members: Vec<Member>,
+    pub members: Vec<RollMember>,
     #[serde(default)]
     pub moves_volumes: bool,
 }
@@ -37,7 +37,7 @@ impl Resource for Roll {
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Status {
+pub enum RollStatus {
     InProgress,
     Completed,
     Failed,
@@ -46,9 +46,9 @@ pub enum Status {
 
 /// An instance that the roll is working on.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub struct Member {
+pub struct RollMember {
     pub instance: InstanceId,
-    pub phase: Phase,
+    pub phase: RollPhase,
     pub since: Millis,
     /// False for an instance that the operator had drained. It stays drained.
     pub was_active: bool,
@@ -61,7 +61,7 @@ pub struct Member {
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Phase {
+pub enum RollPhase {
     /// The instance is still active.
     MovingVolumes,
     Draining,

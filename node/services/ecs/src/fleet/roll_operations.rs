@@ -11,7 +11,7 @@ use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::{access, json};
 
 use super::hooks;
-use super::roll::{Member, Phase, Roll, Status, zone};
+use super::roll::{Roll, RollMember, RollPhase, RollStatus, zone};
 use crate::ecs::{clusters, instances};
 
 const AT_ONCE_MAX: usize = 100;
@@ -51,7 +51,7 @@ pub fn start(
         timeout_s,
         only: only.collect::<Result<_, Exception>>()?,
         started_at: cx.now,
-        status: Status::InProgress,
+        status: RollStatus::InProgress,
         reason: String::new(),
         output: String::new(),
         done: 0,
@@ -62,12 +62,12 @@ pub fn start(
     check_instances(cx, &roll)?;
     let record = match Record::<Roll>::get(cx.state, cluster.name.as_str()) {
         Some(last)
-            if last.data.status == Status::InProgress
+            if last.data.status == RollStatus::InProgress
                 || last
                     .data
                     .members
                     .iter()
-                    .any(|one| one.phase != Phase::Failed) =>
+                    .any(|one| one.phase != RollPhase::Failed) =>
         {
             return Err(Exception::new(
                 Kind::UpdateInProgress,
@@ -127,16 +127,17 @@ pub fn resume(
 ) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
     let roll = &mut record.data;
-    if roll.status == Status::Completed {
+    if roll.status == RollStatus::Completed {
         return Err(Exception::client(
             "The last roll is complete. Start a new one.",
         ));
     }
-    (roll.status, roll.reason, roll.output) = (Status::InProgress, String::new(), String::new());
+    (roll.status, roll.reason, roll.output) =
+        (RollStatus::InProgress, String::new(), String::new());
     for member in roll
         .members
         .iter_mut()
-        .filter(|one| one.phase == Phase::Failed)
+        .filter(|one| one.phase == RollPhase::Failed)
     {
         let is_active = cx
             .state
@@ -145,11 +146,11 @@ pub fn resume(
         (member.phase, member.since) = (
             if member.volume_job.is_some() {
                 member.volume_job = Some(String::new());
-                Phase::MovingVolumes
+                RollPhase::MovingVolumes
             } else if is_active {
-                Phase::Restoring
+                RollPhase::Restoring
             } else {
-                Phase::Draining
+                RollPhase::Draining
             },
             cx.now,
         );
@@ -166,13 +167,13 @@ pub fn stop(
 ) -> Result<admin::OneRoll, Exception> {
     let mut record = find(cx, &request)?;
     let roll = &mut record.data;
-    if roll.status == Status::InProgress {
-        roll.status = Status::Stopped;
+    if roll.status == RollStatus::InProgress {
+        roll.status = RollStatus::Stopped;
     }
     roll.members
         .iter_mut()
-        .filter(|one| matches!(one.phase, Phase::MovingVolumes | Phase::Draining))
-        .for_each(|one| one.phase = Phase::Failed);
+        .filter(|one| matches!(one.phase, RollPhase::MovingVolumes | RollPhase::Draining))
+        .for_each(|one| one.phase = RollPhase::Failed);
     changes.put(&record);
     Ok(shown(cx, &record.data))
 }
@@ -192,7 +193,7 @@ fn find(cx: &Context<'_>, request: &RollRequest) -> Result<Record<Roll>, Excepti
 }
 
 fn shown(cx: &Context<'_>, roll: &Roll) -> admin::OneRoll {
-    let member = |member: &Member| {
+    let member = |member: &RollMember| {
         let instance = cx.state.instance(&member.instance);
         admin::RollingInstance {
             container_instance_arn: cx.arn_scope.instance(&roll.cluster, member.instance),
@@ -202,7 +203,7 @@ fn shown(cx: &Context<'_>, roll: &Roll) -> admin::OneRoll {
             since: member.since.as_epoch_seconds(),
             task_count: cx.state.live_task_count(&member.instance) as u64,
             waiting_for: super::roll::awaited_task(cx.state, member.instance, cx.now)
-                .filter(|_| member.phase == Phase::Draining),
+                .filter(|_| member.phase == RollPhase::Draining),
         }
     };
     // A hook runs as root, so its output may have passwords.

@@ -16,14 +16,14 @@ use crate::auto_scaling::Group;
 
 /// A machine that managed scaling created. The row's id is `PROVIDER/TOKEN-ID`, or `@/TOKEN-ID` for an Auto Scaling group's machine.
 #[derive(Serialize, Deserialize)]
-pub struct Machine {
+pub struct ScaledMachine {
     /// `None` if the machine was created for an Auto Scaling group.
     pub provider: Option<ProviderName>,
     pub cluster: ClusterName,
     pub group: String,
     pub token: String,
     pub instance: Option<InstanceId>,
-    pub status: Status,
+    pub status: MachineStatus,
     pub created_at: Millis,
     /// When the status last changed.
     pub since: Millis,
@@ -33,13 +33,13 @@ pub struct Machine {
     pub retry_at: Millis,
 }
 
-impl Resource for Machine {
+impl Resource for ScaledMachine {
     const KIND: &'static str = "quorate:scaled-machine";
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Status {
+pub enum MachineStatus {
     Creating,
     Joining,
     Running,
@@ -47,7 +47,7 @@ pub enum Status {
     Destroying,
 }
 
-impl Machine {
+impl ScaledMachine {
     pub fn name(&self) -> String {
         format!("quorate-{}", self.token)
     }
@@ -58,7 +58,7 @@ impl Machine {
             .filter(|one| one.status != InstanceStatus::Inactive)
     }
 
-    pub fn enter(&mut self, status: Status, now: Millis) {
+    pub fn enter(&mut self, status: MachineStatus, now: Millis) {
         (self.status, self.since, self.failures, self.retry_at) = (status, now, 0, now);
         self.error.clear();
     }
@@ -98,13 +98,13 @@ pub fn is_enabled(provider: &CapacityProvider) -> bool {
         && settings(provider)["managedScaling"]["status"] == "ENABLED"
 }
 
-pub fn machines_of(state: &State, provider: &CapacityProvider) -> Vec<Record<Machine>> {
+pub fn machines_of(state: &State, provider: &CapacityProvider) -> Vec<Record<ScaledMachine>> {
     Record::list(state, &format!("{}/", provider.name)).collect()
 }
 
 /// The machines of the scaling group `group`, whether they were created for a provider or for an Auto Scaling group.
-pub fn machines_in(state: &State, group: &str) -> Vec<Record<Machine>> {
-    Record::<Machine>::list(state, "")
+pub fn machines_in(state: &State, group: &str) -> Vec<Record<ScaledMachine>> {
+    Record::<ScaledMachine>::list(state, "")
         .filter(|it| it.data.group == group)
         .collect()
 }
@@ -152,7 +152,7 @@ impl<'a> Scaled<'a> {
         self.provider.is_some_and(is_enabled)
     }
 
-    pub fn machines(&self, state: &State) -> Vec<Record<Machine>> {
+    pub fn machines(&self, state: &State) -> Vec<Record<ScaledMachine>> {
         match self.provider.filter(|_| self.group.is_none()) {
             Some(provider) => machines_of(state, provider),
             None => machines_in(state, &self.name),
@@ -210,7 +210,7 @@ pub(crate) fn problem(state: &State, provider: &CapacityProvider) -> Option<Stri
 
 /// DescribeManagedScaling: the providers that scale or still have machines.
 pub fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::ManagedScaling, Exception> {
-    let machine = |record: &Record<Machine>| {
+    let machine = |record: &Record<ScaledMachine>| {
         let one = &record.data;
         admin::ScaledMachine {
             name: one.name(),

@@ -8,16 +8,16 @@ use quorate_core::documents::definition::privileges::{Roles, role_key};
 use quorate_core::state::Task;
 use quorate_core::{ArnScope, Millis, State};
 use quorate_services_base::access::{Need, Rights, add_environment, denial_text};
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::presets::PASSED_AS_KEY;
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::ownership::{add_users, home_cluster, team_author};
 use quorate_services_base::records::Record;
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use serde_json::{Value, json};
 
-use crate::security::Settings;
+use crate::security::SecuritySettings;
 use crate::sts::Session;
 use crate::{secrets, ssm, task_secrets};
 
@@ -237,7 +237,7 @@ impl TaskRoles<'_> {
             {
                 return Ok(Some(role));
             }
-            None if !Settings::of(self.state).requires_roles => return Ok(None),
+            None if !SecuritySettings::of(self.state).requires_roles => return Ok(None),
             Some(_) => format!("The role's trust policy does not allow {SERVICE_PRINCIPAL}."),
             None => "The role does not exist.".to_owned(),
         };

@@ -8,10 +8,10 @@ use quorate_aws::policy::{Policy, PolicyKind};
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 use quorate_services_base::access::{self, Need};
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::Context;
 use quorate_services_base::json::items;
 use quorate_services_base::records::Record;
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use serde_json::{Map, Value, json};
 
 use super::rows::{self, Key};

@@ -5,11 +5,11 @@ use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 use quorate_services_base::access::{Need, Subject, texts};
-use quorate_services_base::account_aliases::AccountAliases;
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
 use quorate_services_base::records::{Record, Resource};
 use quorate_services_base::request::error;
+use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -17,7 +17,7 @@ use quorate_services_base::monitoring::Monitoring;
 use quorate_services_base::records::Record;
 use quorate_services_base::typed;
 
-use super::Settings;
+use super::SecuritySettings;
 use super::operations::{change, check_all_up};
 
 /// DistributeKeyFile: gives every node this node's keys, and a new one if that is asked for.
@@ -27,7 +27,7 @@ pub async fn distribute(
     input: Input,
 ) -> Result<Bytes, Exception> {
     let request: DistributeKeyFile = input.read()?;
-    if !Settings::of(cx.state).is_closed {
+    if !SecuritySettings::of(cx.state).is_closed {
         return Err(Exception::invalid_parameter(
             "Only a closed cluster can rotate its key file. See: quorate secure",
         ));
@@ -61,7 +61,7 @@ async fn send_to_all(nodes: &dyn Monitoring, keys: String) -> Result<(), Excepti
 pub fn use_key(cx: &Context<'_>, members: &Members, input: Input) -> Result<Intent, Exception> {
     typed::write(cx, input, |cx, UseKey { fingerprint }, changes| {
         check_all_up(members)?;
-        let settings = Settings::of(cx.state);
+        let settings = SecuritySettings::of(cx.state);
         if settings
             .keys
             .last()

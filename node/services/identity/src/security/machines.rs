@@ -12,7 +12,7 @@ use quorate_services_base::records::{Changes, Record, Resource};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::Settings;
+use super::SecuritySettings;
 use super::tokens::{self, Token, is_authentic};
 
 /// The attribute that replaces `quorate.ingress` on an instance whose token does not allow ingress.
@@ -176,7 +176,9 @@ fn enroll_agent(
             return Ok(json!({}));
         }
         // Otherwise an agent with the token in its settings would undo its own removal.
-        Some(machine) if machine.has_used(token.id()) && Settings::of(cx.state).is_closed => {
+        Some(machine)
+            if machine.has_used(token.id()) && SecuritySettings::of(cx.state).is_closed =>
+        {
             return Err(Exception::client(format!(
                 "The instance {} was removed from the cluster; it needs a new token to join again.",
                 machine.instance

@@ -5,7 +5,7 @@ pub mod machines;
 pub mod operations;
 pub mod tokens;
 
-pub use quorate_services_base::security_settings::Settings;
+pub use quorate_services_base::shared_rows::security_settings::SecuritySettings;
 
 pub use self::machines::{INGRESS_REFUSED, Machine, has_key};
 pub use self::tokens::is_authentic;

@@ -13,13 +13,13 @@ use quorate_services_base::records::{Changes, Encrypted};
 use quorate_services_base::{entropy, typed};
 use serde::de::IgnoredAny;
 
-use super::{Settings, has_key};
+use super::{SecuritySettings, has_key};
 
 /// Limits rotations, because every node derives all generations of the CA when it starts.
 const ROTATIONS_MAX: usize = 1000;
 
 pub fn describe(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::Security, Exception> {
-    let settings = Settings::of(cx.state);
+    let settings = SecuritySettings::of(cx.state);
     let authorities = settings.authorities(cx.keychain)?;
     let instance = |one: &Instance| admin::InstanceWithoutToken {
         container_instance_arn: cx.arn_scope.instance(&one.cluster, one.id),
@@ -77,7 +77,7 @@ pub fn rotate(cx: &Context<'_>, members: &Members, input: Input) -> Result<Inten
         input,
         |cx, request: RotateCertificateAuthority, changes| {
             check_all_up(members)?;
-            if Settings::of(cx.state).rotated.len() >= ROTATIONS_MAX
+            if SecuritySettings::of(cx.state).rotated.len() >= ROTATIONS_MAX
                 && matches!(request.step, RotationStep::Begin)
             {
                 return Err(Exception::invalid_parameter(format!(
@@ -88,7 +88,7 @@ pub fn rotate(cx: &Context<'_>, members: &Members, input: Input) -> Result<Inten
                 RotationStep::Begin if settings.is_rotating() => {}
                 RotationStep::Begin => settings.rotated.push(Encrypted::new(
                     cx.keychain,
-                    &Settings::key(),
+                    &SecuritySettings::key(),
                     &hex::encode(entropy::bytes::<32>()),
                 )),
                 RotationStep::Finish => settings.first_trusted = settings.rotated.len(),
@@ -111,9 +111,9 @@ pub(super) fn check_all_up(members: &Members) -> Result<(), Exception> {
 pub(super) fn change(
     cx: &Context<'_>,
     changes: &mut Changes,
-    change: impl FnOnce(&mut Settings),
+    change: impl FnOnce(&mut SecuritySettings),
 ) -> admin::SecurityRevision {
-    let mut record = Settings::record(cx.state);
+    let mut record = SecuritySettings::record(cx.state);
     change(&mut record.data);
     record.data.revision += 1;
     changes.put(&record);

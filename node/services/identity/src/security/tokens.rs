@@ -14,14 +14,15 @@ use quorate_pki::{JoinToken, MachineRole};
 use quorate_resources::sites::check_site_name;
 use quorate_services_base::access::{self, KeyStamp, to_mark_ingress};
 use quorate_services_base::context::{Context, Outcome, json_body};
+use quorate_services_base::ecs_state::clusters;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::records::{Changes, Record, Resource};
-use quorate_services_base::{clusters, entropy, typed};
+use quorate_services_base::{entropy, typed};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq as _;
 
-use super::Settings;
+use super::SecuritySettings;
 
 const TTL_DEFAULT_S: u64 = 3600;
 const TTL_MAX_S: u64 = 366 * 86_400;
@@ -250,7 +251,7 @@ pub fn text(cx: &Context<'_>, id: &str) -> Result<String, Exception> {
             }),
         id: token.id().to_owned(),
         secret: secret(cx.keychain, &token),
-        authority: Settings::of(cx.state)
+        authority: SecuritySettings::of(cx.state)
             .authorities(cx.keychain)?
             .fingerprint()
             .to_owned(),

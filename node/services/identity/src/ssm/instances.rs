@@ -5,7 +5,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::paging::{Order, Paging};
 use quorate_core::state::Instance;
 use quorate_services_base::context::Context;
-use quorate_services_base::machines::{ADDRESS, instances};
+use quorate_services_base::ecs_state::machines::{ADDRESS, instances};
 
 use super::types::{
     DescribeInstanceInformationRequest, DescribeInstanceInformationResult, InstanceInformation,

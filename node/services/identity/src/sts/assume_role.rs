@@ -16,7 +16,7 @@ use super::types::{
 };
 use crate::access_keys;
 use crate::iam::documents::parse_policy;
-use crate::security::Settings;
+use crate::security::SecuritySettings;
 
 /// The default length of a session. The model has its limits.
 pub(super) const SECONDS_DEFAULT: u64 = 3_600;
@@ -37,10 +37,12 @@ pub(super) fn needs(
         .and_then(|name| EntityKind::Role.get(cx.state, name))
     {
         Some(role) => Need {
-            trust: role.trust_with(&quorate_services_base::account_aliases::AccountAliases::of(
-                cx.state,
-                cx.arn_scope,
-            )),
+            trust: role.trust_with(
+                &quorate_services_base::shared_rows::account_aliases::AccountAliases::of(
+                    cx.state,
+                    cx.arn_scope,
+                ),
+            ),
             ..Need::new(action, role.arn(cx.arn_scope)).tagged(Some(&role.tags))
         },
         None => Need::new(action, arn),
@@ -205,7 +207,9 @@ pub(super) fn shown(cx: &Context<'_>, session: Session) -> AssumeRoleResponse {
 /// A caller with fewer rights than its key cannot get such a session.
 fn id_of_missing_role(cx: &Context<'_>, arn: &str, name: &str) -> Result<String, Exception> {
     let session = &cx.caller.context.session;
-    if Settings::of(cx.state).requires_roles || session.role_id.is_some() || session.has_policies()
+    if SecuritySettings::of(cx.state).requires_roles
+        || session.role_id.is_some()
+        || session.has_policies()
     {
         let text = format!(
             "User: {} is not authorized to perform: sts:AssumeRole on resource: {arn} because the role does not exist",

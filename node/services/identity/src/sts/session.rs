@@ -17,7 +17,7 @@ use sha2::Sha256;
 
 use crate::access_keys;
 use crate::iam::task_roles::TaskRoles;
-use crate::security::Settings;
+use crate::security::SecuritySettings;
 
 /// The name that an encrypted session token is bound to.
 const NAME: &str = "session";
@@ -128,7 +128,7 @@ impl Session {
     ) -> Option<Self> {
         Self::open(keychain, token).or_else(|| {
             let (key, session) = keychain.open_token_with_any_key(NAME, token)?;
-            let now = Settings::of(state).replaced_at(keychain, &key)?;
+            let now = SecuritySettings::of(state).replaced_at(keychain, &key)?;
             let roles = TaskRoles {
                 state,
                 arn_scope,

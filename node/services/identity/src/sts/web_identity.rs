@@ -206,7 +206,7 @@ fn trusting_role(
         .context
         .source_ip
         .inspect(|address| keys.add("aws:SourceIp", address.to_string()));
-    let aliases = quorate_services_base::image_rows::settings(cx.state)
+    let aliases = quorate_services_base::shared_rows::image_rows::settings(cx.state)
         .data
         .aliases;
     let accounts = aliases.iter().chain([&cx.arn_scope.account]);

@@ -48,8 +48,9 @@ pub fn need(state: &State, arn_scope: &ArnScope, action: &str, name: &str) -> Ne
         .filter(|_| !reads_upload);
     Need {
         resource_policy: policy.and_then(|text| {
-            let aliases =
-                quorate_services_base::account_aliases::AccountAliases::of(state, arn_scope);
+            let aliases = quorate_services_base::shared_rows::account_aliases::AccountAliases::of(
+                state, arn_scope,
+            );
             Policy::parse(&aliases.resolve_policy(text), PolicyKind::Resource).ok()
         }),
         is_absent: is_repository_name(name) && state.table().get(&key).is_none(),

@@ -15,8 +15,8 @@ pub mod usage;
 
 use quorate_aws::codec::Protocol;
 use quorate_aws::exception::Kind;
-pub use quorate_services_base::image_rows as rows;
 use quorate_services_base::operation::{Handler, Operation, ServiceDefinition, embedded_model};
+pub use quorate_services_base::shared_rows::image_rows as rows;
 use quorate_services_base::typed::operation;
 
 const NAME: &str = "ecr";

@@ -8,7 +8,7 @@ use quorate_core::{ArnScope, State};
 use quorate_services_base::records::Record;
 use regex::Regex;
 
-use super::rows::{self, Repository, Settings};
+use super::rows::{self, RegistrySettings, Repository};
 
 /// The maximum number of aliases in the registry's settings.
 pub const ALIASES_MAX: usize = 100;
@@ -60,7 +60,7 @@ pub fn amazon_host(arn_scope: &ArnScope) -> String {
 }
 
 /// Whether the host certainly means this registry: it is the configured host, or the address of a current or former node.
-fn is_own_host(state: &State, settings: &Settings, host: &str) -> bool {
+fn is_own_host(state: &State, settings: &RegistrySettings, host: &str) -> bool {
     settings.host.as_deref() == Some(host) || state.nodes().any(|node| node.api_address == host)
 }
 

@@ -6,10 +6,10 @@ use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
 use quorate_resources::blobs::{Blob, Digest};
 use quorate_resources::images::Platforms;
-use quorate_services_base::blobs;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::error;
+use quorate_services_base::shared_rows::blobs;
 
 use super::manifest::{Descriptor, Manifest};
 use super::names::{is_tag, matches_wildcard};

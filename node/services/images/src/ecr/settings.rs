@@ -7,15 +7,15 @@ use quorate_core::table::BlobPlace;
 use quorate_operations::admin;
 use quorate_operations::admin::ConfigureRegistry;
 use quorate_resources::blobs::Blob;
-use quorate_services_base::blobs;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::check_size;
+use quorate_services_base::shared_rows::blobs;
 use quorate_services_identity::sts::Session;
 use serde::de::IgnoredAny;
 
 use super::names::{ALIASES_MAX, amazon_host, is_host};
-use super::rows::{self, Layer, Repository, Scanning, Settings};
+use super::rows::{self, Layer, RegistrySettings, Repository, Scanning};
 use super::types::{
     AuthorizationData, DescribeRegistryRequest, DescribeRegistryResponse,
     GetAuthorizationTokenRequest, GetAuthorizationTokenResponse,
@@ -162,7 +162,7 @@ pub fn describe_store(cx: &Context<'_>, _: IgnoredAny) -> Result<admin::ImageSto
     Ok(store(cx, rows::settings(cx.state).data))
 }
 
-pub fn store(cx: &Context<'_>, settings: Settings) -> admin::ImageStore {
+pub fn store(cx: &Context<'_>, settings: RegistrySettings) -> admin::ImageStore {
     let count = |test: &dyn Fn(&BlobPlace) -> bool| -> usize {
         let places = cx.state.table().blob_counts();
         places.filter(|it| test(it.0)).map(|it| *it.1).sum()

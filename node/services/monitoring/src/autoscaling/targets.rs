@@ -26,7 +26,7 @@ const PAGE_DEFAULT: usize = 50;
 
 /// A scalable target. The row's id is its `ResourceId`, and its activities are stored as parts.
 #[derive(Serialize, Deserialize)]
-pub struct Target {
+pub struct ScalableTargetRow {
     #[serde(rename = "shown")]
     pub settings: ScalableTarget,
     /// The scaling policies, by name.
@@ -42,11 +42,11 @@ pub struct Target {
     pub open_activity: Option<u64>,
 }
 
-impl Resource for Target {
+impl Resource for ScalableTargetRow {
     const KIND: &'static str = "application-autoscaling:scalable-target";
 }
 
-impl Target {
+impl ScalableTargetRow {
     pub fn bounds(&self) -> (u64, u64) {
         (self.settings.min_capacity, self.settings.max_capacity)
     }
@@ -119,7 +119,7 @@ fn target_arn(cx: &Context<'_>, resource_id: &str) -> String {
 }
 
 fn with_arn(cx: &Context<'_>, arn: &str) -> Option<RowKey> {
-    let mut rows = cx.state.table().resources(Target::KIND, "");
+    let mut rows = cx.state.table().resources(ScalableTargetRow::KIND, "");
     rows.find(|row| target_arn(cx, &row.key.id) == arn)
         .map(|row| row.key.clone())
 }
@@ -137,7 +137,7 @@ pub(super) fn needs(
         } else {
             (
                 target_arn(cx, named),
-                Some(RowKey::new(Target::KIND, named)),
+                Some(RowKey::new(ScalableTargetRow::KIND, named)),
             )
         };
         Need::new(action, arn).tagged(
@@ -190,7 +190,10 @@ fn is_about_ecs(namespace: &str, dimension: Option<&str>) -> bool {
     namespace == "ecs" && dimension.is_none_or(|dimension| dimension == DIMENSION)
 }
 
-pub(super) fn find(cx: &Context<'_>, name: &TargetName) -> Result<Record<Target>, Exception> {
+pub(super) fn find(
+    cx: &Context<'_>,
+    name: &TargetName,
+) -> Result<Record<ScalableTargetRow>, Exception> {
     Record::get(cx.state, &name.resource_id)
         .filter(|_| is_about_ecs(&name.service_namespace, name.scalable_dimension.given()))
         .ok_or_else(|| not_found("scalable target", name))
@@ -216,9 +219,9 @@ pub(super) fn selected<'a>(
     namespace: &str,
     dimension: Option<&str>,
     id: Option<&'a str>,
-) -> impl Iterator<Item = Record<Target>> + use<'a> {
+) -> impl Iterator<Item = Record<ScalableTargetRow>> + use<'a> {
     let is_ecs = is_about_ecs(namespace, dimension);
-    Record::<Target>::list(cx.state, id.unwrap_or_default())
+    Record::<ScalableTargetRow>::list(cx.state, id.unwrap_or_default())
         .filter(move |target| is_ecs && id.is_none_or(|id| target.id() == id))
 }
 
@@ -346,9 +349,9 @@ pub(super) fn register(
     })
 }
 
-fn new(cx: &Context<'_>, name: TargetName) -> Result<Record<Target>, Exception> {
-    let limit = quotas::limit(cx.state, Target::KIND);
-    if cx.state.table().count(Target::KIND) >= limit {
+fn new(cx: &Context<'_>, name: TargetName) -> Result<Record<ScalableTargetRow>, Exception> {
+    let limit = quotas::limit(cx.state, ScalableTargetRow::KIND);
+    if cx.state.table().count(ScalableTargetRow::KIND) >= limit {
         return Err(error(
             "LimitExceededException",
             format!("An account can have at most {limit} scalable targets"),
@@ -367,7 +370,7 @@ fn new(cx: &Context<'_>, name: TargetName) -> Result<Record<Target>, Exception> 
         max_capacity: 0,
         suspended_state: Suspensions::default(),
     };
-    let target = Target {
+    let target = ScalableTargetRow {
         settings,
         policies: BTreeMap::new(),
         actions: BTreeMap::new(),

@@ -11,7 +11,7 @@ use quorate_resources::Resource as _;
 use quorate_services_network::elbv2::rows::balancers_of;
 
 use super::metric::{self, INSIGHTS, MetricId};
-use crate::autoscaling::targets::Target;
+use crate::autoscaling::targets::ScalableTargetRow;
 
 const ECS: &str = "AWS/ECS";
 /// A service's `CPUUtilization` without the tasks that are warming up. Only a service with a scalable target has this metric.
@@ -62,7 +62,7 @@ impl<'a> UsageLabels<'a> {
     fn counts_for_scaling(&self, state: &State, now: Millis) -> bool {
         let target = || {
             RowKey::new(
-                Target::KIND,
+                ScalableTargetRow::KIND,
                 &format!("service/{}/{}", self.cluster, self.service),
             )
         };

@@ -8,8 +8,8 @@ use quorate_aws::input::Input;
 use quorate_operations::admin;
 use quorate_operations::admin::DescribeUsage;
 use quorate_proto::monitoring::node_request::Kind as Ask;
-use quorate_services_base::clusters;
 use quorate_services_base::context::{Context, json_body};
+use quorate_services_base::ecs_state::clusters;
 use quorate_services_base::monitoring::Monitoring;
 
 use super::UsageLabels;

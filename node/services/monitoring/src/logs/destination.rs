@@ -16,7 +16,7 @@ const DEFAULT_RETENTION_DAYS: i64 = 7;
 
 /// Where the blocks of one container are stored.
 #[derive(Clone, Debug)]
-pub struct Destination {
+pub struct LogDestination {
     /// The source to write into the blocks' headers.
     pub source: Source,
     /// Says why this is not the group that `awslogs` names.
@@ -35,7 +35,7 @@ fn service_of(task: &Task) -> &str {
     task.service.as_ref().map_or(of_run, |it| it.name.as_str())
 }
 
-impl Destination {
+impl LogDestination {
     /// The destination for output that `instance` attributes to `claimed`. `is_first` marks the container's first block. `unique`
     /// must differ between calls.
     pub fn of(

@@ -16,7 +16,7 @@ use quorate_aws::exception::Kind;
 use quorate_services_base::operation::{ServiceDefinition, embedded_model};
 use quorate_services_base::typed::operation;
 
-pub use self::destination::{Destination, MissingGroup};
+pub use self::destination::{LogDestination, MissingGroup};
 pub use self::rows::Retention;
 
 const NAME: &str = "logs";

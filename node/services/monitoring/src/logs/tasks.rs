@@ -14,8 +14,8 @@ use quorate_logstore::Pattern;
 use quorate_operations::admin;
 use quorate_operations::admin::ReadTaskLogs;
 use quorate_proto::monitoring::{LogPage, LogQuery};
-use quorate_services_base::clusters;
 use quorate_services_base::context::{Context, json_body};
+use quorate_services_base::ecs_state::clusters;
 use quorate_services_base::monitoring::Monitoring;
 
 use super::scan::{scan_until_full, source_of};

@@ -13,5 +13,5 @@ pub mod outgoing;
 pub mod queue;
 pub mod signing;
 
-pub use quorate_services_base::notification_settings as settings;
-pub use quorate_services_base::recipients;
+pub use quorate_services_base::shared_rows::notification_settings as settings;
+pub use quorate_services_base::shared_rows::recipients;

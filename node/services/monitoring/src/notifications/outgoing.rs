@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::queue::{Delivery, Message};
 use super::recipients::{HEARTBEAT, Protocol, Recipient, parse_url, split_login};
-use super::settings::{MailServer, Settings};
+use super::settings::{MailServer, NotificationSettings};
 use super::signing::SigningKey;
 
 /// The fields that are signed if the message has them, in signing order.
@@ -87,7 +87,7 @@ impl Outgoing {
             None => return Ok(None),
         };
         let (settings, is_mail) = (
-            Settings::of(cx.state),
+            NotificationSettings::of(cx.state),
             matches!(
                 recipient.data.protocol,
                 Protocol::Email | Protocol::EmailJson

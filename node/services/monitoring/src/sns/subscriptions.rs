@@ -5,9 +5,11 @@ use quorate_aws::paging::{Order, Paging};
 use quorate_resources::Empty;
 use quorate_services_automation::events::pattern::Pattern;
 use quorate_services_base::context::Context;
-use quorate_services_base::recipients::{Protocol, Recipient, TOPIC, parse_url, split_login};
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, check_json, check_size, derived_uuid, error};
+use quorate_services_base::shared_rows::recipients::{
+    Protocol, Recipient, TOPIC, parse_url, split_login,
+};
 use serde::Deserialize;
 use subtle::ConstantTimeEq as _;
 

@@ -11,9 +11,9 @@ use quorate_resources::Empty;
 use quorate_services_base::access::{Need, texts};
 use quorate_services_base::context::Context;
 use quorate_services_base::operation::Operation;
-use quorate_services_base::recipients::{Recipient, TOPIC};
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::{Given as _, check_json, check_size, error};
+use quorate_services_base::shared_rows::recipients::{Recipient, TOPIC};
 use quorate_services_base::tags::pairs;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -99,8 +99,10 @@ impl TopicRecord for Record<Topic> {
     }
 
     fn policy(&self, cx: &Context<'_>) -> Option<Policy> {
-        let aliases =
-            quorate_services_base::account_aliases::AccountAliases::of(cx.state, cx.arn_scope);
+        let aliases = quorate_services_base::shared_rows::account_aliases::AccountAliases::of(
+            cx.state,
+            cx.arn_scope,
+        );
         Policy::parse(
             &aliases.resolve_policy(&self.policy_text(cx)),
             PolicyKind::Resource,

@@ -20,7 +20,7 @@ pub fn issue_from_ca(
     key: Option<PrivateKey>,
 ) -> Result<(), Exception> {
     let (settings, key) = (
-        quorate_services_base::security_settings::Settings::of(state),
+        quorate_services_base::shared_rows::security_settings::SecuritySettings::of(state),
         key.unwrap_or_else(|| PrivateKey::from_seed(&quorate_services_base::entropy::bytes())),
     );
     let chain = settings.authorities(keychain)?.issue(

@@ -5,7 +5,7 @@ use quorate_resources::cloudmap::{ALIAS_TAG_PREFIX, STABLE_ADDRESS_TAG, Service}
 use quorate_resources::{Empty, Resource as _};
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record, Unparsed};
-use quorate_services_base::stable_addresses;
+use quorate_services_base::shared_rows::stable_addresses;
 use quorate_services_base::tags::pairs;
 
 use super::rows::{self, invalid};

@@ -6,7 +6,7 @@ use quorate_aws::paging::Paging;
 
 use quorate_core::state::Instance;
 use quorate_services_base::context::Context;
-use quorate_services_base::machines::{ADDRESS, instances};
+use quorate_services_base::ecs_state::machines::{ADDRESS, instances};
 use quorate_services_base::tags::TagItem;
 
 use super::filter::{Filters, Paths};
@@ -79,7 +79,10 @@ fn render(cx: &Context<'_>, instance: &Instance) -> types::Instance {
         private_dns_name: instance.hostname.to_string(),
         private_ip_address: instance.attribute(ADDRESS).map(str::to_owned),
         placement: Placement {
-            availability_zone: quorate_services_base::instances::zone(cx.arn_scope, instance),
+            availability_zone: quorate_services_base::ecs_state::instances::zone(
+                cx.arn_scope,
+                instance,
+            ),
             tenancy: "host".to_owned(),
         },
         architecture: attribute("ecs.cpu-architecture", "x86_64"),

@@ -5,7 +5,7 @@ use quorate_aws::paging::Paging;
 use quorate_core::network::{TaskNetwork, rows};
 use quorate_core::state::Task;
 use quorate_services_base::context::Context;
-use quorate_services_base::task_interface::TaskInterface;
+use quorate_services_base::ecs_state::task_interface::TaskInterface;
 
 use super::filter::{Filters, Paths};
 use super::resource::{GROUP, page};

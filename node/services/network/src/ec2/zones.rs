@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
 use quorate_services_base::context::Context;
-use quorate_services_base::machines::instances;
+use quorate_services_base::ecs_state::machines::instances;
 
 use super::filter::{Filters, Paths};
 use super::types::*;

@@ -16,7 +16,7 @@ use quorate_resources::shared_ports::HOSTNAMES_TAG;
 use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given, error};
-use quorate_services_base::stable_addresses;
+use quorate_services_base::shared_rows::stable_addresses;
 use serde::Serialize;
 
 use super::attributes::HasAttributes as _;

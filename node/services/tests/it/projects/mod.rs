@@ -12,7 +12,7 @@ mod stateful;
 use quorate_controllers::projects::Projects;
 use quorate_controllers::{Controller as _, Observations};
 use quorate_core::balancing::{ProxyRole, ProxyStatus};
-use quorate_core::command::{ProxyAssignment, ProxyReport, Verdict};
+use quorate_core::command::{ProxyAssignment, ProxyReport, TargetVerdict};
 use quorate_core::network::{NetworkOffer, NetworkSettings};
 use quorate_core::state::{Service, StopCode, Task};
 use quorate_operations::project::{Plan, Project, Status};
@@ -157,7 +157,7 @@ impl Site {
             let state = &self.api.state;
             let is_applying = state
                 .table()
-                .read::<quorate_services::projects::Project>("shop")
+                .read::<apps::projects::Project>("shop")
                 .is_some_and(|it| it.is_applying());
             let is_complete = |it: &Service| {
                 it.primary().is_none_or(|primary| {
@@ -217,7 +217,7 @@ impl Site {
         }
         let instance = InstanceId::from_u128(1);
         let verdicts = api.state.tasks().flat_map(|task| {
-            task.target_healths().map(|(group, _)| Verdict {
+            task.target_healths().map(|(group, _)| TargetVerdict {
                 owner: task.id.to_string(),
                 group: group.to_owned(),
                 failure: None,

@@ -12,8 +12,8 @@ use quorate_proto::agent::StepVolume;
 use quorate_proto::agent::findings::Pruning;
 use quorate_services::volumes::listing::{self, Listed};
 use quorate_services::volumes::ownership::Descriptor;
-use quorate_services::volumes::rows::{Phase, Volume};
-use quorate_services::volumes::steps::Access;
+use quorate_services::volumes::rows::{JobPhase, Volume};
+use quorate_services::volumes::steps::RepositoryAccess;
 use quorate_volumes::{Lock, Repository, Storage, read_snapshot};
 
 use super::*;
@@ -25,7 +25,7 @@ type Files = Arc<Mutex<BTreeMap<String, (Descriptor, BTreeMap<String, Bytes>)>>>
 
 /// One repository, as a node serves it for one step.
 #[derive(Clone)]
-struct Served(Files, Arc<Access>);
+struct Served(Files, Arc<RepositoryAccess>);
 
 impl Served {
     fn with<T>(
@@ -312,10 +312,10 @@ impl Cluster {
                 tree: backup.saved.tree.clone(),
                 ..Default::default()
             };
-            let access = Access {
+            let access = RepositoryAccess {
                 location: Location::BlobStore(StoredFiles::of(&volume)),
                 descriptor,
-                phase: Phase::Loading,
+                phase: JobPhase::Loading,
                 may_change: false,
             };
             let directory = tempfile::tempdir().unwrap();

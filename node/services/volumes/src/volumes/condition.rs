@@ -9,7 +9,7 @@ use quorate_services_base::records::Record;
 
 use super::destinations;
 use super::ownership::identity;
-use super::policy::{BLOB_STORE, Policy};
+use super::policy::{BLOB_STORE, BackupPolicy};
 use super::repository::{StoredFiles, is_missing};
 use super::rows::Volume;
 use super::users::Users;
@@ -144,7 +144,12 @@ fn of_files(state: &State, name: &str, record: &Record<Volume>) -> Option<Condit
     ))
 }
 
-fn of_age(cx: &Context<'_>, name: &str, volume: &Volume, policy: &Policy) -> Option<Condition> {
+fn of_age(
+    cx: &Context<'_>,
+    name: &str,
+    volume: &Volume,
+    policy: &BackupPolicy,
+) -> Option<Condition> {
     if policy.schedule.is_some() && policy.next_after(cx.wall).is_none() {
         return Some(Condition::warning(
             "Backup overdue",

@@ -11,14 +11,15 @@ use quorate_operations::admin::VolumeJobId;
 use quorate_services_base::access::{check, on_cluster};
 use quorate_services_base::condition::span;
 use quorate_services_base::context::Context;
+use quorate_services_base::ecs_state::clusters;
+use quorate_services_base::json;
 use quorate_services_base::records::Record;
-use quorate_services_base::{clusters, json};
 
 use super::condition::{condition, is_unrestored};
 use super::ownership::identity;
-use super::policy::{Policy, Settings};
+use super::policy::{BackupPolicy, Settings};
 use super::repository::is_missing;
-use super::rows::{Backup, ENDED_JOB, Job, JobKind, Step, Volume};
+use super::rows::{AgentStep, Backup, ENDED_JOB, Job, JobKind, Volume};
 use super::start::not_found;
 use super::users::Users;
 use super::{choice, destinations, off_site};
@@ -52,7 +53,7 @@ pub(super) fn shown_job(state: &State, record: &Record<Job>) -> admin::VolumeJob
         volumes: job.volumes.iter().map(|it| it.copy_name.clone()).collect(),
         status: status.to_owned(),
         phase: job.phase().map(json::name),
-        done_bytes: Step::of(state, record).map_or(0, |step| step.data.done_bytes),
+        done_bytes: AgentStep::of(state, record).map_or(0, |step| step.data.done_bytes),
         reason: job.failure.clone(),
         backup: job.backup.clone(),
         target_instance: job.target.map(|id| id.to_string()),
@@ -131,7 +132,7 @@ fn last_restore(state: &State, cluster: &ClusterName, name: &str) -> Option<admi
 }
 
 /// A command may contain a password, so only a caller who may configure backups sees it.
-fn shown_settings(cx: &Context<'_>, cluster: &ClusterName, policy: &Policy) -> Settings {
+fn shown_settings(cx: &Context<'_>, cluster: &ClusterName, policy: &BackupPolicy) -> Settings {
     let cx = cx.for_authorization();
     let mut settings = policy.shown();
     if check(

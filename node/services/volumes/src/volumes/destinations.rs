@@ -10,10 +10,10 @@ use quorate_operations::admin::DeleteBackupDestination;
 use quorate_operations::admin::DestinationRequest;
 use quorate_resources::Empty;
 use quorate_resources::blobs::split_bucket_url;
-pub use quorate_services_base::backup_destination::{Address, Destination};
 use quorate_services_base::context::Context;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::records::{Changes, Encrypted, Record, Resource};
+pub use quorate_services_base::shared_rows::backup_destination::{Address, Destination};
 
 use super::off_site::{self, OffSite};
 use super::ownership::identity;

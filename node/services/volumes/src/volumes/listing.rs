@@ -257,6 +257,7 @@ struct RefreshRequest {
 /// The input of RefreshVolumeBackups: the cluster whose repositories are to be listed.
 pub fn to_refresh(cx: &Context<'_>, input: Input) -> Result<ClusterName, Exception> {
     let request: RefreshRequest = input.read()?;
-    let cluster = quorate_services_base::clusters::existing(cx, request.cluster.as_deref())?;
+    let cluster =
+        quorate_services_base::ecs_state::clusters::existing(cx, request.cluster.as_deref())?;
     Ok(cluster.name.clone())
 }

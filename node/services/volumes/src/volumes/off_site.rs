@@ -22,7 +22,7 @@ use super::choice;
 use super::condition::OVERDUE_MS;
 use super::destinations::Destination;
 use super::ownership::{Descriptor, RepositoryId, identity};
-use super::policy::{BLOB_STORE, Policy, expression, next_time};
+use super::policy::{BLOB_STORE, BackupPolicy, expression, next_time};
 use super::repository::{Location, StoredFiles, is_missing};
 use super::rows::{Backup, Volume};
 use super::users::Users;
@@ -101,7 +101,7 @@ pub fn other_writer(state: &State) -> Option<String> {
 }
 
 /// Each volume that has data and whose backups are not off, with its instance and its policy.
-fn protected_volumes(state: &State) -> Vec<(&Instance, Record<Volume>, Policy)> {
+fn protected_volumes(state: &State) -> Vec<(&Instance, Record<Volume>, BackupPolicy)> {
     let mut all = Vec::new();
     for cluster in state.clusters().map(|it| &it.name) {
         let users = Users::of(state, cluster);
@@ -140,13 +140,13 @@ impl OffSite {
     }
 
     /// Whether the operator's request still needs a new backup of this volume.
-    pub fn wants_backup(&self, volume: &Volume, policy: &Policy) -> bool {
+    pub fn wants_backup(&self, volume: &Volume, policy: &BackupPolicy) -> bool {
         policy.schedule.is_some() && !policy.is_off() && volume.attempted_at < self.requested_at
     }
 
     /// The time of the operator's request, once a backup of every reachable volume has been attempted.
     fn ready_request(&self, state: &State) -> Option<Millis> {
-        let is_pending = |(holder, row, policy): &(&Instance, Record<Volume>, Policy)| {
+        let is_pending = |(holder, row, policy): &(&Instance, Record<Volume>, BackupPolicy)| {
             let is_backing_up = row.data.job.is_some()
                 && row.data.history().all(|it| {
                     Some(it.started_at) < self.requested_at || Some(&it.id) == row.data.job.as_ref()

@@ -7,13 +7,13 @@ use quorate_operations::admin::ConfigureVolumeBackups;
 use quorate_operations::admin::VolumeJobRequest;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
+use quorate_services_base::ecs_state::{clusters, instances};
 use quorate_services_base::records::{Changes, refuse_members};
-use quorate_services_base::{clusters, instances};
 
 use super::describe::{self};
 use super::policy::SHARED_SETTINGS;
 use super::rows::{JobKind, JobOptions, Volume};
-use super::start::Order;
+use super::start::JobOrder;
 use super::users::Users;
 
 const LIST_MAX: usize = 1000;
@@ -65,7 +65,7 @@ pub fn start(
             .into_iter()
             .filter(|it| *it != request.name),
     );
-    let order = Order {
+    let order = JobOrder {
         kind,
         names: [request.name].into_iter().chain(others).collect(),
         backup: request.backup,

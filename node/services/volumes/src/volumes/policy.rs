@@ -42,7 +42,7 @@ pub enum Consistency {
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-pub struct Policy {
+pub struct BackupPolicy {
     /// The backup schedule. `off` also declares that the volume needs no backup.
     pub(super) schedule: Option<String>,
     keep: usize,
@@ -61,7 +61,7 @@ pub struct Policy {
     pub has_default_schedule: bool,
 }
 
-impl Default for Policy {
+impl Default for BackupPolicy {
     fn default() -> Self {
         Self {
             schedule: None,
@@ -111,7 +111,7 @@ pub(super) fn expression(text: &str) -> Result<Expression, String> {
     }
 }
 
-impl Policy {
+impl BackupPolicy {
     pub(super) fn parse(settings: &Settings) -> Result<Self, Exception> {
         let mut policy = Self::default();
         for (key, value) in settings {
@@ -322,7 +322,7 @@ pub fn check_labels(definition: &TaskDefinition) -> Result<(), Exception> {
                 volume.name
             )));
         }
-        Policy::parse(&settings).map_err(|why| {
+        BackupPolicy::parse(&settings).map_err(|why| {
             Exception::invalid_parameter(format!("Volume '{}': {}", volume.name, why.message()))
         })?;
     }
@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn a_default_backup_that_would_fail_again_waits_a_day() {
-        let mut policy = Policy::default();
+        let mut policy = BackupPolicy::default();
         policy.use_default_schedule();
         for (failure, wait_ms) in [
             (PAUSE_LIMIT_REACHED, DAY_MS),
@@ -367,29 +367,29 @@ mod tests {
         });
         all[0].is_pinned = true;
         assert_eq!(
-            Policy {
+            BackupPolicy {
                 keep: 2,
                 keep_daily: 2,
-                ..Policy::default()
+                ..BackupPolicy::default()
             }
             .expired(&all, |_| false),
             ["240", "25", "1"]
         );
         (all[1].is_pinned, all[2].is_pinned, all[5].damage) = (true, true, Some(String::new()));
         assert_eq!(
-            Policy {
+            BackupPolicy {
                 keep: 2,
-                ..Policy::default()
+                ..BackupPolicy::default()
             }
             .expired(&all, |_| false),
             ["26"]
         );
-        let policy = Policy {
+        let policy = BackupPolicy {
             keep: 2,
-            ..Policy::default()
+            ..BackupPolicy::default()
         };
         assert!(policy.expired(&all, |it| it.id == "240").is_empty());
-        let daily = Policy {
+        let daily = BackupPolicy {
             keep: 1,
             keep_daily: 2,
             ..policy
@@ -414,9 +414,9 @@ mod tests {
                 ..Volume::default()
             };
             assert_eq!(
-                Policy {
+                BackupPolicy {
                     schedule: Some(schedule.into()),
-                    ..Policy::default()
+                    ..BackupPolicy::default()
                 }
                 .due_at(&volume, at(9)),
                 due.map(at),

@@ -8,13 +8,13 @@ use quorate_core::reconcile::can_pull_first;
 use quorate_core::state::{DesiredStatus, Task};
 use quorate_services_base::records::{Changes, Record};
 
-use super::rows::{Job, JobKind, Phase, Step};
+use super::rows::{AgentStep, Job, JobKind, JobPhase};
 
 /// The tasks that mount the job's volumes, and whose successors' images the target still lacks.
 fn awaited<'a>(state: &'a State, job: &Job) -> Vec<(&'a Task, DeploymentId)> {
     let target = job.target.and_then(|id| state.instance(&id));
     let Some(target) = target.filter(|it| {
-        job.phase() == Some(Phase::Pending) && job.kind != JobKind::Recover && can_pull_first(it)
+        job.phase() == Some(JobPhase::Pending) && job.kind != JobKind::Recover && can_pull_first(it)
     }) else {
         return Vec::new();
     };
@@ -49,8 +49,8 @@ fn awaited<'a>(state: &'a State, job: &Job) -> Vec<(&'a Task, DeploymentId)> {
 
 /// The pulls that jobs wait for on `instance`.
 pub fn due_on(state: &State, instance: InstanceId) -> Vec<(&Task, DeploymentId)> {
-    let prefix = Step::id(instance, "");
-    let jobs = Record::<Step>::list(state, &prefix)
+    let prefix = AgentStep::id(instance, "");
+    let jobs = Record::<AgentStep>::list(state, &prefix)
         .filter_map(|step| Record::<Job>::get(state, &step.id()[prefix.len()..]));
     jobs.filter(|job| job.data.target == Some(instance))
         .flat_map(|job| awaited(state, &job.data))
@@ -75,9 +75,12 @@ pub fn are_done(state: &State, job: &Job) -> Result<bool, String> {
 
 /// Adds the row by which [`due_on`] finds the job. Returns whether the row was missing.
 pub fn announce(state: &State, job: &Record<Job>, changes: &mut Changes) -> bool {
-    let id = job.data.target.map(|target| Step::id(target, job.id()));
-    let missing = id.filter(|id| Record::<Step>::get(state, id).is_none());
+    let id = job
+        .data
+        .target
+        .map(|target| AgentStep::id(target, job.id()));
+    let missing = id.filter(|id| Record::<AgentStep>::get(state, id).is_none());
     missing
-        .inspect(|id| changes.put(&Record::new(id, Step::default())))
+        .inspect(|id| changes.put(&Record::new(id, AgentStep::default())))
         .is_some()
 }

@@ -6,7 +6,7 @@ use quorate_core::state::ReplicaStatus;
 use quorate_resources::stateful::volume_name;
 
 use super::policy::Consistency;
-use super::rows::{Job, JobKind, Phase};
+use super::rows::{Job, JobKind, JobPhase};
 use super::start::check_idle;
 use super::users::Users;
 
@@ -68,7 +68,7 @@ pub(super) fn check_start(state: &State, users: &Users<'_>, job: &Job) -> Result
 /// Fails a backup that has yet to pause its replica, or is pausing it, once another replica has become unavailable.
 pub fn check_running(state: &State, job: &Job) -> Result<(), String> {
     match job.phase() {
-        Some(Phase::BackingUp) if is_interrupting_backup(job) => {
+        Some(JobPhase::BackingUp) if is_interrupting_backup(job) => {
             check_spare(state, &job.cluster, &job.volumes[0].name)
         }
         _ => Ok(()),

@@ -11,11 +11,12 @@ use quorate_operations::admin;
 use quorate_operations::admin::GetVolumePassword;
 use quorate_operations::admin::ReadVolumeRepository;
 use quorate_resources::blobs::{Blob, Digest};
-pub use quorate_services_base::backup_destination::BucketAccess;
 use quorate_services_base::context::Context;
+use quorate_services_base::ecs_state::clusters;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::records::{Changes, Record, Resource};
-use quorate_services_base::{blobs, clusters};
+pub use quorate_services_base::shared_rows::backup_destination::BucketAccess;
+use quorate_services_base::shared_rows::blobs;
 use serde::{Deserialize, Serialize};
 
 use super::destinations::Address;

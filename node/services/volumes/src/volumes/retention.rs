@@ -7,7 +7,7 @@ use quorate_services_base::records::Record;
 
 use super::off_site::OffSite;
 use super::ownership::identity;
-use super::policy::Policy;
+use super::policy::BackupPolicy;
 use super::repository::is_missing;
 use super::rows::{Backup, Job, Volume};
 use super::users::Users;
@@ -193,7 +193,7 @@ pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volu
 }
 
 /// A backup of several volumes expires in all of them or in none.
-fn expire(state: &State, policy: &Policy, rows: &mut [Record<Volume>], now: Millis) {
+fn expire(state: &State, policy: &BackupPolicy, rows: &mut [Record<Volume>], now: Millis) {
     let me = identity(state);
     let all = || {
         rows.iter()

@@ -10,7 +10,7 @@ use quorate_services_base::records::{Changes, Record, Resource};
 use serde::{Deserialize, Serialize};
 
 use super::ownership::RepositoryId;
-use super::policy::{Consistency, Policy};
+use super::policy::{BackupPolicy, Consistency};
 
 /// A [`Job`] is kept under this kind for a day after its end.
 pub const ENDED_JOB: &str = "quorate:ended-volume-job";
@@ -56,7 +56,7 @@ pub struct Volume {
     #[serde(default)]
     pub forgotten_through: Millis,
     /// The policy at the last check, for detecting changes.
-    pub(super) seen_policy: Option<Policy>,
+    pub(super) seen_policy: Option<BackupPolicy>,
     /// The schedules in the labels of the task's other volumes, at the last check.
     #[serde(default)]
     pub(super) companion_schedules: BTreeSet<String>,
@@ -200,7 +200,7 @@ pub enum JobKind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Phase {
+pub enum JobPhase {
     /// The first phase of every job.
     Pending,
     /// Copying data into the repository while tasks keep running.
@@ -234,7 +234,7 @@ pub struct Job {
     /// The backup that the job reads or deletes.
     pub backup: Option<String>,
     pub started_at: Millis,
-    pub phases: Vec<Phase>,
+    pub phases: Vec<JobPhase>,
     /// The current phase, as an index into `phases`. It is also the step's number.
     pub at: usize,
     /// When the current phase began.
@@ -284,7 +284,7 @@ pub struct JobVolume {
     /// The volume whose copies the job uses. It differs from `name` in a restore under a new name.
     pub copy_name: String,
     /// The volume's policy, with the destination of the backup that the job makes or reads.
-    pub policy: Policy,
+    pub policy: BackupPolicy,
     /// The instance and the generation of the current copy at the start.
     pub from: Option<(InstanceId, u64)>,
     /// The instance and the generation of the new copy, once it is reserved.
@@ -317,18 +317,20 @@ impl Job {
     }
 
     /// The current phase, or `None` after the last phase.
-    pub fn phase(&self) -> Option<Phase> {
+    pub fn phase(&self) -> Option<JobPhase> {
         self.phases.get(self.at).copied()
     }
 
     /// The instance whose agent runs the current phase.
     pub fn agent(&self) -> Option<InstanceId> {
         match self.phase()? {
-            Phase::Copying | Phase::BackingUp | Phase::Verifying | Phase::Pruning => {
+            JobPhase::Copying | JobPhase::BackingUp | JobPhase::Verifying | JobPhase::Pruning => {
                 Some(self.worker)
             }
-            Phase::Loading => self.target,
-            Phase::Pending | Phase::Stopping | Phase::Starting | Phase::Returning => None,
+            JobPhase::Loading => self.target,
+            JobPhase::Pending | JobPhase::Stopping | JobPhase::Starting | JobPhase::Returning => {
+                None
+            }
         }
     }
 
@@ -339,7 +341,10 @@ impl Job {
 
     pub fn end(record: &Record<Self>, now: Millis, changes: &mut Changes) {
         for instance in [record.data.worker].into_iter().chain(record.data.target) {
-            changes.delete_key(RowKey::new(Step::KIND, &Step::id(instance, record.id())));
+            changes.delete_key(RowKey::new(
+                AgentStep::KIND,
+                &AgentStep::id(instance, record.id()),
+            ));
         }
         let mut ended = Record::with_key(RowKey::new(ENDED_JOB, record.id()), record.data.clone());
         ended.expires_at = Some(now.plus_ms(ENDED_KEPT_MS));
@@ -350,7 +355,7 @@ impl Job {
 
 /// An agent's latest step in a job.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub struct Step {
+pub struct AgentStep {
     pub number: usize,
     pub done_bytes: u64,
     pub reported_at: Millis,
@@ -376,11 +381,11 @@ pub struct Findings {
     pub is_pruning_denied: bool,
 }
 
-impl Resource for Step {
+impl Resource for AgentStep {
     const KIND: &'static str = "quorate:volume-step";
 }
 
-impl Step {
+impl AgentStep {
     pub fn id(instance: InstanceId, job: &str) -> String {
         format!("{instance}/{job}")
     }

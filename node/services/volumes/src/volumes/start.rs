@@ -9,10 +9,10 @@ use quorate_services_base::records::{Changes, Record};
 
 use super::ownership::identity;
 use super::policy::Consistency;
-use super::rows::Phase::{
+use super::rows::JobPhase::{
     BackingUp, Copying, Loading, Pending, Pruning, Starting, Stopping, Verifying,
 };
-use super::rows::{Job, JobKind, JobOptions, JobVolume, Phase, Volume};
+use super::rows::{Job, JobKind, JobOptions, JobPhase, JobVolume, Volume};
 use super::users::{Users, check_agent};
 use super::{choice, destinations, replicas};
 
@@ -20,7 +20,7 @@ const VOLUMES_MAX: usize = 32;
 
 /// A request to start a job.
 #[derive(Default)]
-pub struct Order {
+pub struct JobOrder {
     pub kind: JobKind,
     /// The volumes' names. Only a restore can name several. The job adds the volumes that belong with them.
     pub names: Vec<String>,
@@ -158,7 +158,7 @@ fn combine(
     Ok(task)
 }
 
-impl Order {
+impl JobOrder {
     /// Validates the request and creates the job. The job's id derives from `seed`.
     pub fn start(
         mut self,
@@ -301,7 +301,7 @@ impl Order {
         matches!(self.kind, JobKind::Backup | JobKind::Move)
     }
 
-    fn phases(&self, consistency: Consistency) -> Vec<Phase> {
+    fn phases(&self, consistency: Consistency) -> Vec<JobPhase> {
         match self.kind {
             JobKind::Backup if consistency == Consistency::Stop => {
                 vec![Pending, Copying, Stopping, BackingUp, Pruning]

@@ -14,7 +14,7 @@ use super::off_site::{self, OffSite};
 use super::ownership::{Descriptor, identity};
 use super::policy::{BLOB_STORE, Consistency};
 use super::repository::{Location, is_missing};
-use super::rows::{Backup, Findings, Job, JobKind, JobVolume, Phase, Saved, Step, Volume};
+use super::rows::{AgentStep, Backup, Findings, Job, JobKind, JobPhase, JobVolume, Saved, Volume};
 
 /// The minimum interval between progress reports, because each report is an entry in the Raft log.
 const PROGRESS_EVERY_MS: u64 = 2000;
@@ -38,14 +38,17 @@ pub fn exchange(
     reports: &[VolumeStepReport],
     now: Millis,
 ) -> Exchange {
-    let (mut exchange, mut changes, prefix) =
-        (Exchange::default(), None::<Changes>, Step::id(instance, ""));
-    for mut step in Record::<Step>::list(state, &prefix) {
+    let (mut exchange, mut changes, prefix) = (
+        Exchange::default(),
+        None::<Changes>,
+        AgentStep::id(instance, ""),
+    );
+    for mut step in Record::<AgentStep>::list(state, &prefix) {
         let Some(job) = Record::<Job>::get(state, &step.id()[prefix.len()..]) else {
             continue;
         };
         // Frequent heartbeats would slow down the pull with which a job begins.
-        exchange.expects_step |= job.data.phase() != Some(Phase::Pending);
+        exchange.expects_step |= job.data.phase() != Some(JobPhase::Pending);
         if step.data.number != job.data.at || step.data.result.is_some() {
             continue;
         }
@@ -58,7 +61,7 @@ pub fn exchange(
                 || it.done_bytes != step.data.done_bytes
                     && now.0.abs_diff(step.data.reported_at.0) >= PROGRESS_EVERY_MS
         }) {
-            step.data = Step {
+            step.data = AgentStep {
                 number: job.data.at,
                 done_bytes: report.done_bytes,
                 reported_at: now,
@@ -76,7 +79,7 @@ pub fn exchange(
 }
 
 fn result(job: &Job, report: &VolumeStepReport) -> Result<Vec<Saved>, String> {
-    let expected = if matches!(job.phase(), Some(Phase::Copying | Phase::BackingUp)) {
+    let expected = if matches!(job.phase(), Some(JobPhase::Copying | JobPhase::BackingUp)) {
         job.volumes.len()
     } else {
         0
@@ -199,13 +202,15 @@ fn wire_volume(
 fn wire_step(state: &State, keychain: &Keychain, record: &Record<Job>) -> Option<VolumeStep> {
     let job = &record.data;
     let action = match job.phase()? {
-        Phase::Copying => Action::Copy,
-        Phase::BackingUp if job.is_holding => Action::BackUpStopped,
-        Phase::BackingUp => Action::BackUp,
-        Phase::Loading => Action::Load,
-        Phase::Verifying => Action::Verify,
-        Phase::Pruning => Action::Prune,
-        Phase::Pending | Phase::Stopping | Phase::Starting | Phase::Returning => return None,
+        JobPhase::Copying => Action::Copy,
+        JobPhase::BackingUp if job.is_holding => Action::BackUpStopped,
+        JobPhase::BackingUp => Action::BackUp,
+        JobPhase::Loading => Action::Load,
+        JobPhase::Verifying => Action::Verify,
+        JobPhase::Pruning => Action::Prune,
+        JobPhase::Pending | JobPhase::Stopping | JobPhase::Starting | JobPhase::Returning => {
+            return None;
+        }
     };
     let volume = |volume| wire_volume(state, keychain, job, volume, action);
     let is_live_backup =
@@ -252,15 +257,15 @@ fn tolerated_pauses_s<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item 
 }
 
 /// What an agent's step allows with one repository.
-pub struct Access {
+pub struct RepositoryAccess {
     pub location: Location,
     pub descriptor: Descriptor,
-    pub phase: Phase,
+    pub phase: JobPhase,
     /// False if the repository belongs to another cluster, or if this cluster is a drill.
     pub may_change: bool,
 }
 
-impl Access {
+impl RepositoryAccess {
     pub fn allows_writing(&self, path: &str) -> bool {
         self.may_change
             && match path.split('/').next() {
@@ -268,14 +273,14 @@ impl Access {
                 Some(super::repository::DAMAGED) => false,
                 _ => matches!(
                     self.phase,
-                    Phase::Copying | Phase::BackingUp | Phase::Pruning
+                    JobPhase::Copying | JobPhase::BackingUp | JobPhase::Pruning
                 ),
             }
     }
 
     pub fn allows_removing(&self, path: &str) -> bool {
         self.allows_writing(path)
-            && (self.phase == Phase::Pruning
+            && (self.phase == JobPhase::Pruning
                 || path.starts_with("index/")
                 || path.starts_with(super::repository::LOCKS))
     }
@@ -287,14 +292,14 @@ pub fn access(
     keychain: &Keychain,
     instance: InstanceId,
     request: &RepositoryFile,
-) -> Option<Access> {
+) -> Option<RepositoryAccess> {
     let job = Record::<Job>::get(state, &request.job)
         .filter(|it| it.data.agent() == Some(instance) && it.data.at == request.step as usize)?;
-    Step::of(state, &job).filter(|step| step.data.result.is_none())?;
+    AgentStep::of(state, &job).filter(|step| step.data.result.is_none())?;
     let volume = job.data.volumes.get(request.volume as usize)?;
     let row = Volume::record(state, &job.data.cluster, &volume.name).ok()?;
     let id = row.data.repository_at(volume.repository);
-    Some(Access {
+    Some(RepositoryAccess {
         location: Location::of(state, keychain, &row, (&volume.policy.destination, &id)).ok()?,
         descriptor: Descriptor::new(state, &row, id),
         phase: job.data.phase()?,

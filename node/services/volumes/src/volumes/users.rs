@@ -15,7 +15,9 @@ use quorate_resources::extensions::COLOCATION_SUFFIX;
 use quorate_resources::stateful::{REPLICAS_MAX, split_volume_name, volume_name};
 
 use super::off_site::OffSite;
-use super::policy::{BLOB_STORE, COMMAND_SETTINGS, Policy, SHARED_SETTINGS, Settings, of_labels};
+use super::policy::{
+    BLOB_STORE, BackupPolicy, COMMAND_SETTINGS, SHARED_SETTINGS, Settings, of_labels,
+};
 use super::rows::Volume;
 
 const CAPABILITY: &str = "quorate.capability.volume-backups";
@@ -217,7 +219,11 @@ impl<'a> Users<'a> {
     }
 
     /// The policy that labels and `volume configure` give.
-    pub(super) fn declared_policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
+    pub(super) fn declared_policy(
+        &self,
+        name: &str,
+        volume: &Volume,
+    ) -> Result<BackupPolicy, Exception> {
         let mut members = vec![self.layers(name, volume)];
         for other in &self.group(name)[1..] {
             members.push(self.layers(
@@ -243,7 +249,7 @@ impl<'a> Users<'a> {
     }
 
     /// The policy in force. A volume without a schedule gets the off-site backup's schedule, or else the default.
-    pub fn policy(&self, name: &str, volume: &Volume) -> Result<Policy, Exception> {
+    pub fn policy(&self, name: &str, volume: &Volume) -> Result<BackupPolicy, Exception> {
         let mut policy = self.declared_policy(name, volume)?;
         if name.ends_with(COLOCATION_SUFFIX) || self.stand_in(name).is_some() {
             // A colocation volume is empty, and a routed replica's data is backed up from another replica.
@@ -366,7 +372,7 @@ impl<'a> Users<'a> {
 pub(super) fn combined_policy(
     own: &[Settings; 2],
     members: &[[Settings; 2]],
-) -> Result<Policy, Exception> {
+) -> Result<BackupPolicy, Exception> {
     let mut settings = Settings::from_iter(own.clone().into_iter().flatten());
     for key in SHARED_SETTINGS {
         let values = members
@@ -392,7 +398,7 @@ pub(super) fn combined_policy(
             .entry("schedule".to_owned())
             .or_insert_with(|| schedule.clone());
     }
-    Policy::parse(&settings)
+    BackupPolicy::parse(&settings)
 }
 
 fn labels_in(definition: &RegisteredDefinition, name: &str) -> Settings {

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_blobstore::{Directory, Settings, Timing, sha256};
+use quorate_blobstore::{Directory, StoreSettings, Timing, sha256};
 use quorate_core::{ArnScope, State};
 use quorate_raft::files::Files;
 use quorate_raft::{BootstrapOptions, Connect, force_new_cluster};
@@ -29,8 +29,8 @@ pub(in crate::run) fn has_blob(disk: &Disk, bytes: &[u8]) -> bool {
     disk.has(&Path::new(BLOBS).join(sha256(bytes).file_name()), bytes)
 }
 
-fn settings(files: Arc<dyn Files>, connect: Connect) -> Settings {
-    Settings {
+fn settings(files: Arc<dyn Files>, connect: Connect) -> StoreSettings {
+    StoreSettings {
         directory: Directory::new(files, BLOBS.into()),
         bucket: None,
         connect,
@@ -87,7 +87,7 @@ impl Node {
         let options = BootstrapOptions {
             state,
             replaces: "saved",
-            commands: quorate_services::restoration::first_commands(
+            commands: quorate_services::lifecycle::restoration::first_commands(
                 state,
                 quorate_core::restoration::Mode::Active,
                 config.clock.wall(),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use futures::future::BoxFuture;
-use quorate_agent::runtime::Key;
+use quorate_agent::runtime::ContainerKey;
 use quorate_agent::{AssignmentStore, Boot, IdentityStore};
 
 use super::volumes::DiskCopy;
@@ -82,7 +82,7 @@ impl AssignmentStore for AgentFiles {
 pub struct DiskImage {
     identity: Option<Vec<u8>>,
     assignments: Vec<u8>,
-    containers: BTreeMap<Key, Container>,
+    containers: BTreeMap<ContainerKey, Container>,
     volumes: BTreeMap<(String, u64), DiskCopy>,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_agent::runtime::options::Condition;
 use quorate_agent::runtime::{
-    ContainerSpec, HealthStatus, Key, ListedContainer, ListedState, Runtime, RuntimeError,
+    ContainerKey, ContainerSpec, HealthStatus, ListedContainer, ListedState, Runtime, RuntimeError,
     StartError, Started, StopSignal,
 };
 use quorate_proto::agent::{self as wire, VolumeCopy};
@@ -74,7 +74,7 @@ impl Machine {
             );
         }
         for dependency in &spec.options.depends_on {
-            let key = Key {
+            let key = ContainerKey {
                 container: dependency.container_name.clone(),
                 ..spec.tag.key.clone()
             };
@@ -102,13 +102,13 @@ impl Machine {
         (id, true)
     }
 
-    fn drop_container(&self, key: &Key) {
+    fn drop_container(&self, key: &ContainerKey) {
         let mut inner = self.inner.lock();
         inner.containers.remove(key);
         inner.changed();
     }
 
-    fn is_ended(&self, key: &Key) -> bool {
+    fn is_ended(&self, key: &ContainerKey) -> bool {
         let inner = self.inner.lock();
         inner
             .containers

@@ -14,7 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_agent::runtime::{Exit, Health, HealthStatus, Key, ListedContainer, ListedState, Tag};
+use quorate_agent::runtime::{
+    ContainerKey, ContainerTag, Exit, Health, HealthStatus, ListedContainer, ListedState,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
@@ -95,7 +97,7 @@ pub struct Machine {
 
 struct Inner {
     rng: SmallRng,
-    containers: BTreeMap<Key, Container>,
+    containers: BTreeMap<ContainerKey, Container>,
     made: u32,
     boots: u32,
     /// The contents of the agent's identity file.
@@ -119,7 +121,7 @@ struct Inner {
 #[derive(Clone)]
 struct Container {
     id: String,
-    tag: Tag,
+    tag: ContainerTag,
     behaviour: Behaviour,
     state: ListedState,
     /// `None` if the container has no health check.
@@ -193,7 +195,7 @@ impl Machine {
     /// Simulates a power loss, which kills every container.
     pub fn lose_power(&self) {
         self.inner.lock().boots += 1;
-        let running: Vec<Key> = {
+        let running: Vec<ContainerKey> = {
             let inner = self.inner.lock();
             let running = inner
                 .containers
@@ -225,7 +227,7 @@ impl Machine {
     }
 
     /// Schedules the exit or the health changes of a container that has just started.
-    fn schedule_behaviour(&self, key: &Key, id: &str, behaviour: Behaviour) {
+    fn schedule_behaviour(&self, key: &ContainerKey, id: &str, behaviour: Behaviour) {
         let (after, exit) = match behaviour {
             Behaviour::Ends { after, exit } => (after, exit),
             Behaviour::Crashes => {
@@ -252,7 +254,7 @@ impl Machine {
     }
 
     /// Makes the container unhealthy and later healthy again, if it is still running.
-    fn schedule_unhealthy(&self, key: &Key, id: &str, after: Duration) {
+    fn schedule_unhealthy(&self, key: &ContainerKey, id: &str, after: Duration) {
         let (machine, key, id) = (self.clone(), key.clone(), id.to_owned());
         tokio::spawn(async move {
             for health in [HealthStatus::Unhealthy, HealthStatus::Healthy] {
@@ -265,7 +267,7 @@ impl Machine {
         });
     }
 
-    fn is_same(&self, key: &Key, id: &str) -> bool {
+    fn is_same(&self, key: &ContainerKey, id: &str) -> bool {
         let inner = self.inner.lock();
         inner
             .containers
@@ -274,7 +276,7 @@ impl Machine {
     }
 
     /// Starts a container, if it is still in the `Created` state.
-    fn begin(&self, key: &Key) {
+    fn begin(&self, key: &ContainerKey) {
         let begun = self.change(key, |container, now| {
             if container.state != ListedState::Created {
                 return None;
@@ -296,7 +298,7 @@ impl Machine {
     }
 
     /// Makes a running container exit with `code`.
-    fn end(&self, key: &Key, code: i32) {
+    fn end(&self, key: &ContainerKey, code: i32) {
         let at_ms = i64::try_from(self.clock.wall_ms()).unwrap_or(i64::MAX);
         let ended = self.change(key, |container, now| {
             if container.state != ListedState::Running {
@@ -324,7 +326,7 @@ impl Machine {
 
     fn change<T>(
         &self,
-        key: &Key,
+        key: &ContainerKey,
         change: impl FnOnce(&mut Container, Duration) -> Option<T>,
     ) -> Option<T> {
         let now = self.trace.now();
@@ -351,7 +353,7 @@ impl Inner {
             .for_each(|watcher| watcher.notify_one());
     }
 
-    fn find(&self, id: &str) -> Option<(Key, &Container)> {
+    fn find(&self, id: &str) -> Option<(ContainerKey, &Container)> {
         let found = self
             .containers
             .iter()

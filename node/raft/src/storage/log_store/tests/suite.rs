@@ -6,13 +6,13 @@ use tempfile::TempDir;
 
 use super::worker::machine;
 use super::{EngineKind, LogStore, config, disk, open};
-use crate::state_machine::Machine;
+use crate::state_machine::ReplicatedState;
 use crate::types::Types;
 
 struct Builder(EngineKind);
 
-impl StoreBuilder<Types, LogStore, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, ReplicatedState, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, LogStore, ReplicatedState), StorageError<Types>> {
         let dir = tempfile::tempdir().unwrap();
         let store = open(&config(&dir.path().join("node"), self.0)).unwrap();
         let machine = machine(&dir.path().join("node"), disk(), &store).unwrap();

@@ -20,7 +20,7 @@ use super::acknowledged::Acknowledged;
 use super::crashing_files::CrashingFiles;
 use super::{EngineKind, LogStore, append, config, control, entry, env_number, reopen};
 use crate::config::ConsensusConfig;
-use crate::state_machine::Machine;
+use crate::state_machine::ReplicatedState;
 use crate::storage::disk::Disk;
 use crate::storage::engine::COMMAND_BYTES_MAX;
 use crate::threads::Threads;
@@ -121,9 +121,9 @@ async fn check(dir: &Path, engine: EngineKind, acknowledged: &Acknowledged, at: 
     store.stop().await.unwrap();
 }
 
-pub(super) fn machine(dir: &Path, disk: Disk, log: &LogStore) -> io::Result<Machine> {
+pub(super) fn machine(dir: &Path, disk: Disk, log: &LogStore) -> io::Result<ReplicatedState> {
     let config = ConsensusConfig::new(NodeId(1), Vec::new(), dir.to_owned());
-    Machine::open(&config, disk, log.clone()).map_err(io::Error::other)
+    ReplicatedState::open(&config, disk, log.clone()).map_err(io::Error::other)
 }
 
 /// An entry whose content is determined by its term and index, so that the checker can reconstruct it.
@@ -179,7 +179,7 @@ fn in_child_work() {
 /// Performs random Raft operations on a node's storage.
 struct Worker {
     store: LogStore,
-    machine: Machine,
+    machine: ReplicatedState,
     rng: StdRng,
     term: u64,
 }
@@ -301,7 +301,10 @@ impl Worker {
 }
 
 /// Advances the state to `last`, and writes a snapshot.
-pub(super) async fn snapshot_up_to(machine: &mut Machine, last: LogId) -> io::Result<SnapshotFile> {
+pub(super) async fn snapshot_up_to(
+    machine: &mut ReplicatedState,
+    last: LogId,
+) -> io::Result<SnapshotFile> {
     let blank = Entry::new_blank(last);
     machine.apply(stream::iter([Ok((blank, None))])).await?;
     let mut builder = machine.get_snapshot_builder().await;

@@ -22,8 +22,8 @@ pub struct Express {
     pub scalable_target: String,
     pub policy: String,
     /// The settings of each deployment. A deployment that UpdateService started uses the newest settings.
-    pub settings: BTreeMap<String, Settings>,
-    pub newest: Settings,
+    pub settings: BTreeMap<String, ExpressSettings>,
+    pub newest: ExpressSettings,
     pub updated_at: f64,
 }
 
@@ -49,7 +49,7 @@ pub struct Ingress {
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Settings {
+pub struct ExpressSettings {
     pub health_check_path: String,
     pub network: Network,
     /// The caller named the task definition.
@@ -92,7 +92,7 @@ impl Express {
         Record::get(state, &id(&service.key)).filter(|_| is_express(service))
     }
 
-    pub fn settings_of(&self, deployment: DeploymentId) -> &Settings {
+    pub fn settings_of(&self, deployment: DeploymentId) -> &ExpressSettings {
         self.settings
             .get(&deployment.to_string())
             .unwrap_or(&self.newest)

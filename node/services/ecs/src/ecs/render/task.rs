@@ -7,7 +7,7 @@ use quorate_core::ids::TaskId;
 
 use quorate_core::state::{Container, Instance, PortBinding, Task};
 use quorate_core::{ArnScope, State};
-use quorate_services_base::task_interface::TaskInterface;
+use quorate_services_base::ecs_state::task_interface::TaskInterface;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -127,7 +127,9 @@ impl<'a> TaskJson<'a> {
         Self {
             attachments: Vec::from_iter(TaskInterface::of(task).map(|one| one.attachment())),
             attributes: attributes(task, instance),
-            availability_zone: Some(quorate_services_base::instances::zone(arn_scope, instance)),
+            availability_zone: Some(quorate_services_base::ecs_state::instances::zone(
+                arn_scope, instance,
+            )),
             fargate: FargateJson::of(&task.launch_type, &task.overrides),
             capacity_provider_name: task.provider.as_ref().map(|name| name.as_str()),
             cluster_arn: arn_scope.cluster(&task.cluster),

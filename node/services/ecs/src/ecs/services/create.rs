@@ -18,7 +18,7 @@ use serde_json::{Map, Value};
 
 use super::spec::{OF_REVISION, ServiceSettings, refuse_unsupported_revision};
 use super::{asks, external, is_empty, registries};
-use crate::ecs::strategy::{self, Launch};
+use crate::ecs::strategy::{self, LaunchCapacity};
 use crate::ecs::{clusters, definitions, launch_volumes, network, refusals, unsupported};
 
 /// ECS's limit on the length of a client token.
@@ -185,7 +185,7 @@ fn launch(
     cluster: &Cluster,
     spec: &ServiceSpec,
     of_revision: &mut Map<String, Value>,
-) -> Result<Launch, Exception> {
+) -> Result<LaunchCapacity, Exception> {
     let is_daemon = spec.scheduling == Scheduling::Daemon;
     let says = |member| {
         of_revision
@@ -207,7 +207,7 @@ pub(super) fn deployment(
     cx: &Context<'_>,
     of: (&ServiceKey, Option<ShiftPlan>),
     definition: &RegisteredDefinition,
-    launch: Launch,
+    launch: LaunchCapacity,
     of_revision: &Map<String, Value>,
 ) -> Result<NewDeployment, Exception> {
     network::check(cx.state, definition, of_revision.get(network::MEMBER))?;
