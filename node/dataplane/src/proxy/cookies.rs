@@ -259,10 +259,7 @@ mod tests {
 
     #[test]
     fn each_group_keeps_its_target_until_the_client_has_been_away_for_the_duration() {
-        let mut browser = Browser(
-            [("AWSALB".into(), "0000000000000007".into())].into(),
-            Stickiness::Cookie(10, None),
-        );
+        let mut browser = Browser(BTreeMap::new(), Stickiness::Cookie(10, None));
         let visits = [
             (0, (1, 7)),
             (1, (2, 8)),
@@ -272,7 +269,7 @@ mod tests {
         ];
         assert_eq!(
             visits.map(|(at, to)| browser.visit(at, to, None)),
-            [Some(7), None, Some(7), Some(7), None]
+            [None, None, Some(7), Some(7), None]
         );
         browser.0.insert("AWSALB".into(), "garbage".into());
         assert_eq!(browser.visit(19, (2, 9), None), Some(9), "AWSALBCORS wins");

@@ -49,6 +49,7 @@ requests! {
         /// The DNS-safe name, which the names of resources start with.
         pub name: String,
         /// The name as Docker Compose spells it. Empty matches any spelling.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub written_name: String,
         /// The default is the project's cluster, or else the cluster of the caller's key, or else `default`.
         pub cluster: Option<String>,
@@ -56,20 +57,25 @@ requests! {
         /// For `up`. In `PlanProject`, it may refer to images and secrets that are not uploaded yet.
         pub specification: Option<Specification>,
         /// For `up`: deploys only these services and their dependencies, and removes nothing.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub only: BTreeSet<String>,
         /// For a rollback. The default is the last version that was applied before the newest version.
         pub to_version: Option<u64>,
         /// For `down`: the project's volumes to delete.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub delete_volumes: BTreeSet<String>,
         /// For `up`: the images whose tags are pulled again, each with the digests that the client found for the tag. An image that
         /// already has one of those digests stays as it is.
         #[serde(skip_serializing_if = "BTreeMap::is_empty")]
         pub pulls: BTreeMap<String, BTreeSet<String>>,
         /// Deploys services even if they are unchanged, and pulls all their images again.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub force_recreate: bool,
         /// Drops the members of task definitions that the file does not set.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub reset: bool,
         /// Allows removing services that another checkout deployed.
+        #[serde(skip_serializing_if = "quorate_resources::is_default")]
         pub remove_orphans: bool,
         pub accept_risks: bool,
     }

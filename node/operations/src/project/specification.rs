@@ -23,6 +23,7 @@ requests! {
     pub struct Specification {
         pub origin: Origin,
         /// The enabled services, each after the services that it depends on.
+        #[serde(deserialize_with = "read_services")]
         pub services: Vec<Service>,
         /// The families of the services whose profiles are not enabled.
         pub disabled: Vec<String>,
@@ -261,4 +262,16 @@ impl std::fmt::Display for Origin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.machine, self.directory)
     }
+}
+
+/// Reads the services one by one, so that an error names the service.
+fn read_services<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Service>, D::Error> {
+    let read = |given: serde_json::Value| {
+        <Service as serde::Deserialize>::deserialize(&given).map_err(|error| {
+            let name = given["name"].as_str().unwrap_or_default();
+            serde::de::Error::custom(format_args!("services.{name:.255}: {error}"))
+        })
+    };
+    let all: Vec<serde_json::Value> = serde::Deserialize::deserialize(from)?;
+    all.into_iter().map(read).collect()
 }

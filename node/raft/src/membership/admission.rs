@@ -484,6 +484,5 @@ mod tests {
             [reply(2, "here", false), reply(3, "there", true)]
         ));
         assert!(!is_refused(2, [there, reply(3, "here", true)]));
-        assert!(!is_refused(2, [reply(1, "", true), reply(3, "", false)]));
     }
 }

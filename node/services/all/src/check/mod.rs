@@ -93,7 +93,8 @@ impl Report {
 
 /// `kept` are the providers that stay with AWS, such as `aws.amazon`. The error says what is wrong with the document.
 pub fn stack(document: &Value, kept: &[String]) -> Result<Vec<Report>, String> {
-    let resources = terraform::resources(document)?;
+    let document = terraform::Document::parse(document)?;
+    let resources = terraform::resources(&document)?;
     if let Some(unused) = kept
         .iter()
         .find(|name| resources.iter().all(|it| it.provider != **name))

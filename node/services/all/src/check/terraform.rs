@@ -5,9 +5,87 @@ use std::sync::LazyLock;
 
 use quorate_services_base::json::{items, text};
 use regex::Regex;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::dependencies::{Dependencies, Modules};
+
+/// A plan, a shown state or a state file. The arguments of resources and the expressions of the configuration have no fixed shape.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Document {
+    format_version: String,
+    errored: bool,
+    prior_state: Option<ShownState>,
+    values: Option<Values>,
+    resource_changes: Option<Vec<Block>>,
+    configuration: Value,
+    /// The version of a state file's format.
+    version: Value,
+    /// The resources of a state file.
+    resources: Option<Vec<Block>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ShownState {
+    values: Option<Values>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Values {
+    root_module: ModuleValues,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ModuleValues {
+    resources: Vec<Block>,
+    child_modules: Vec<Self>,
+}
+
+/// A resource, as a shown state, a planned change or a state file lists it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Block {
+    address: String,
+    module: String,
+    mode: String,
+    r#type: String,
+    name: String,
+    provider: String,
+    depends_on: Vec<String>,
+    values: Value,
+    change: Change,
+    deposed: Option<String>,
+    instances: Vec<Instance>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Change {
+    before: Value,
+    after: Value,
+    after_unknown: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Instance {
+    index_key: Option<Value>,
+    attributes: Value,
+    dependencies: Vec<String>,
+}
+
+impl Document {
+    pub(super) fn parse(json: &Value) -> Result<Self, String> {
+        Self::deserialize(json).map_err(|error| format!("{UNKNOWN_FORMAT}: {error}"))
+    }
+}
+
+const UNKNOWN_FORMAT: &str =
+    "the document is neither a task definition nor a plan or state of Terraform 0.12 or newer";
 
 /// One instance of a resource or a data source.
 pub(super) struct Resource<'a> {
@@ -40,22 +118,23 @@ fn at<'a>(root: &'a Value, path: &str) -> Vec<&'a Value> {
 }
 
 impl<'a> Resource<'a> {
-    fn new(of: &Value, address: String, values: &'a Value) -> Self {
-        let mode = if of["mode"] == "data" { "data." } else { "" };
+    fn new(of: &Block, address: String, values: &'a Value) -> Self {
+        let mode = if of.mode == "data" { "data." } else { "" };
         // The other provider of AWS's resources needs an API that Quorate lacks.
-        let kind = text(&of["type"])
+        let kind = of
+            .r#type
             .strip_prefix("aws_")
-            .or(of["type"].as_str().filter(|it| it.starts_with("awscc_")));
+            .or(Some(of.r#type.as_str()).filter(|it| it.starts_with("awscc_")));
         Self {
             address,
             kind: kind.map(|it| format!("{mode}{it}")),
             provider: String::new(),
             region: text(&values["region"]),
             dependencies: Dependencies {
-                blocks: [&of["depends_on"], &of["dependencies"]]
-                    .into_iter()
-                    .flat_map(items)
-                    .map(|it| without_indexes(text(it)))
+                blocks: of
+                    .depends_on
+                    .iter()
+                    .map(|block| without_indexes(block))
                     .collect(),
                 local: None,
             },
@@ -129,43 +208,40 @@ impl<'a> Resource<'a> {
     }
 }
 
-pub(super) fn resources(document: &Value) -> Result<Vec<Resource<'_>>, String> {
-    if document["version"] == 4 && document["resources"].is_array() {
-        return Ok(items(&document["resources"])
-            .iter()
-            .flat_map(of_state_file)
-            .collect());
+pub(super) fn resources(document: &Document) -> Result<Vec<Resource<'_>>, String> {
+    if let Some(blocks) = document
+        .resources
+        .as_ref()
+        .filter(|_| document.version == 4)
+    {
+        return Ok(blocks.iter().flat_map(of_state_file).collect());
     }
-    if !text(&document["format_version"]).starts_with(['0', '1']) {
-        return Err(
-            "the document is neither a task definition nor a plan or state of Terraform 0.12 or newer".to_owned(),
-        );
+    if !document.format_version.starts_with(['0', '1']) {
+        return Err(UNKNOWN_FORMAT.to_owned());
     }
-    if document["errored"] == true {
+    if document.errored {
         return Err("the plan has failed, so it lacks resources. Check a plan that was made against AWS, or the state".to_owned());
     }
     let mut all = BTreeMap::new();
-    for state in [&document["prior_state"]["values"], &document["values"]] {
-        add_module(&state["root_module"], &mut all);
+    let prior = document.prior_state.iter().flat_map(|state| &state.values);
+    for values in prior.chain(&document.values) {
+        add_module(&values.root_module, &mut all);
     }
-    for planned in items(&document["resource_changes"])
-        .iter()
-        .filter(|it| it["deposed"].is_null())
-    {
-        let (address, change) = (text(&planned["address"]), &planned["change"]);
-        all.insert(
-            address,
-            Resource {
-                is_new: change["before"].is_null(),
-                unknown: &change["after_unknown"],
-                ..Resource::new(planned, address.to_owned(), &change["after"])
-            },
-        );
-        if change["after"].is_null() {
-            all.remove(address);
+    let changes = document.resource_changes.iter().flatten();
+    for planned in changes.filter(|planned| planned.deposed.is_none()) {
+        let change = &planned.change;
+        if change.after.is_null() {
+            all.remove(planned.address.as_str());
+            continue;
         }
+        let resource = Resource {
+            is_new: change.before.is_null(),
+            unknown: &change.after_unknown,
+            ..Resource::new(planned, planned.address.clone(), &change.after)
+        };
+        all.insert(&planned.address, resource);
     }
-    add_configuration(&document["configuration"], all.values_mut());
+    add_configuration(&document.configuration, all.values_mut());
     Ok(all.into_values().collect())
 }
 
@@ -176,16 +252,16 @@ pub(super) fn without_indexes(address: &str) -> String {
     INDEXES.replace_all(address, "").into_owned()
 }
 
-fn add_module<'a>(module: &'a Value, all: &mut BTreeMap<&'a str, Resource<'a>>) {
-    all.extend(items(&module["resources"]).iter().map(|it| {
-        (
-            text(&it["address"]),
-            Resource::new(it, text(&it["address"]).to_owned(), &it["values"]),
-        )
-    }));
-    items(&module["child_modules"])
-        .iter()
-        .for_each(|child| add_module(child, all));
+fn add_module<'a>(module: &'a ModuleValues, all: &mut BTreeMap<&'a str, Resource<'a>>) {
+    for block in &module.resources {
+        all.insert(
+            &block.address,
+            Resource::new(block, block.address.clone(), &block.values),
+        );
+    }
+    for child in &module.child_modules {
+        add_module(child, all);
+    }
 }
 
 fn add_configuration<'a: 'b, 'b>(
@@ -217,31 +293,29 @@ fn add_configuration<'a: 'b, 'b>(
     }
 }
 
-fn of_state_file(block: &Value) -> impl Iterator<Item = Resource<'_>> {
-    let parts = [
-        text(&block["module"]),
-        if block["mode"] == "data" { "data" } else { "" },
-        text(&block["type"]),
-        text(&block["name"]),
-    ];
+fn of_state_file(block: &Block) -> impl Iterator<Item = Resource<'_>> {
+    let mode = if block.mode == "data" { "data" } else { "" };
+    let parts = [&block.module, mode, &block.r#type, &block.name];
     let name = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(".");
     // provider["HOST/hashicorp/aws"].ALIAS
-    let provider = text(&block["provider"])
+    let provider = block
+        .provider
         .rsplit('/')
         .next()
         .unwrap_or_default()
         .replace("\"]", "");
-    items(&block["instances"]).iter().map(move |it| {
-        let address = it
-            .get("index_key")
-            .map_or_else(|| name.clone(), |index| format!("{name}[{index}]"));
-        let mut resource = Resource::new(block, address, &it["attributes"]);
+    block.instances.iter().map(move |instance| {
+        let address = match &instance.index_key {
+            Some(index) => format!("{name}[{index}]"),
+            None => name.clone(),
+        };
+        let mut resource = Resource::new(block, address, &instance.attributes);
         resource.provider.clone_from(&provider);
-        resource.dependencies.blocks.extend(
-            items(&it["dependencies"])
-                .iter()
-                .map(|it| without_indexes(text(it))),
-        );
+        let dependencies = instance.dependencies.iter();
+        resource
+            .dependencies
+            .blocks
+            .extend(dependencies.map(|block| without_indexes(block)));
         resource
     })
 }

@@ -179,7 +179,7 @@ fn merge(into: &mut Value, part: Value) {
 fn page(
     paging: &quorate_aws::paging::Paging,
     member: &str,
-    items: std::collections::BTreeMap<String, Value>,
+    items: std::collections::BTreeMap<String, impl serde::Serialize>,
 ) -> Result<Value, Exception> {
     let page = paging.page(
         quorate_aws::paging::Order::Ascending,

@@ -4,6 +4,7 @@ pub mod key_times;
 pub mod presets;
 pub mod provider;
 pub mod rows;
+mod statement;
 
 use std::ops::RangeInclusive;
 

@@ -8,14 +8,18 @@ use quorate_operations::admin::Access;
 pub use quorate_operations::admin::scheduler_role;
 use quorate_operations::project::UPLOADS_PREFIX;
 use serde::{Deserialize, Deserializer};
-use serde_json::{Value, json};
 
 use super::rows::PRESET_POLICY;
-use crate::json::items;
+use super::statement::{Actions, PolicyDocument, Statement};
+
 use crate::ownership::{OWNER_KEY, USED_BY_KEY};
 
 /// The condition key that says whether a role is passed as the `task` role or as the `execution` role.
 pub const PASSED_AS_KEY: &str = "quorate:PassedAs";
+
+const SERVICE_KEY: &str = "iam:PassedToService";
+const CLUSTER_KEY: &str = "ecs:cluster";
+const DEFINITIONS: &str = "arn:aws:ecs:*:*:task-definition/*";
 
 /// Read access to what is in a cluster.
 const CLUSTER_READS: &[&str] = &[
@@ -74,10 +78,10 @@ const OTHER_SERVICE_READS: &[&str] = &[
 ];
 
 /// The part of a preset that needs no owners. Releases before state version 18 store exactly this document.
-fn basic(access: Access, cluster_arn: Option<String>) -> Value {
+fn basic(access: Access, cluster_arn: Option<String>) -> PolicyDocument {
     let mut in_cluster = CLUSTER_READS.to_vec();
     let mut global = GLOBAL_READS.to_vec();
-    let statement = |sid, effect, actions: Value, condition: Value| json!({"Sid": sid, "Effect": effect, "Action": actions, "Resource": "*", "Condition": condition});
+
     let mut statements = Vec::new();
     if cluster_arn.is_none() {
         global.extend_from_slice(OTHER_SERVICE_READS);
@@ -94,11 +98,10 @@ fn basic(access: Access, cluster_arn: Option<String>) -> Value {
             "ecs:*agResource",
         ]);
         global.push("ecs:RegisterTaskDefinition");
-        statements.push(statement(
-            "PassRoles",
-            "Allow",
-            json!("iam:PassRole"),
-            json!({"StringEquals": {"iam:PassedToService": "ecs-tasks.amazonaws.com"}}),
+        statements.push(Statement::allow_one("PassRoles", "iam:PassRole").when(
+            "StringEquals",
+            SERVICE_KEY,
+            "ecs-tasks.amazonaws.com",
         ));
         // Other clusters may run the same definitions.
         let mut on_definitions = vec!["ecs:ListTagsForResource"];
@@ -106,15 +109,16 @@ fn basic(access: Access, cluster_arn: Option<String>) -> Value {
             global.push("ecs:DeregisterTaskDefinition");
             on_definitions.push("ecs:*agResource");
         }
-        statements.push(json!({"Sid": "Definitions", "Effect": "Allow", "Action": on_definitions, "Resource": "arn:aws:ecs:*:*:task-definition/*"}));
+        let mut on_definitions = Statement::allow("Definitions", &on_definitions).on(DEFINITIONS);
+        on_definitions.condition = None;
+        statements.push(on_definitions);
     }
     match access {
         Access::ReadOnly => {}
-        Access::Deployer => statements.push(statement(
-            "NoHostAccess",
-            "Deny",
-            json!("ecs:*"),
-            json!({"Null": {"quorate:HostAccess": "false"}}),
+        Access::Deployer => statements.push(Statement::deny_one("NoHostAccess", "ecs:*").when(
+            "Null",
+            "quorate:HostAccess",
+            "false",
         )),
         Access::Cluster => {
             in_cluster = vec![
@@ -128,58 +132,48 @@ fn basic(access: Access, cluster_arn: Option<String>) -> Value {
             ];
         }
     }
-    let scope = cluster_arn.map_or_else(
-        || json!({}),
-        |arn| json!({"ArnEquals": {"ecs:cluster": arn}}),
-    );
-    statements.extend([
-        statement("InCluster", "Allow", in_cluster.into(), scope),
-        statement("Global", "Allow", global.into(), json!({})),
-    ]);
-    json!({"Version": "2012-10-17", "Statement": statements})
-}
-
-fn allow(sid: &str, actions: &[&str], resource: &str, condition: &Value) -> Value {
-    json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resource, "Condition": condition})
+    let mut in_cluster = Statement::allow("InCluster", &in_cluster);
+    if let Some(arn) = cluster_arn {
+        in_cluster = in_cluster.when("ArnEquals", CLUSTER_KEY, &arn);
+    }
+    statements.extend([in_cluster, Statement::allow("Global", &global)]);
+    PolicyDocument::new(None, statements)
 }
 
 /// The text of a preset. Its `Id` keeps an edited copy from being taken for a basic document.
-fn text_of(statements: &[Value]) -> String {
-    json!({"Version": "2012-10-17", "Id": PRESET_POLICY, "Statement": statements}).to_string()
+fn text_of(statements: Vec<Statement>) -> String {
+    PolicyDocument::new(Some(PRESET_POLICY), statements).text()
 }
 
 /// The preset of a user without a home cluster.
 pub fn without_home(access: Access, cluster_arn: Option<String>) -> String {
     let is_global = cluster_arn.is_none();
-    completed(&basic(access, cluster_arn), access, is_global)
+    completed(basic(access, cluster_arn), access, is_global)
 }
 
 /// A basic document, with the statements that it implies.
-fn completed(document: &Value, access: Access, is_global: bool) -> String {
-    let mut statements = items(&document["Statement"]).to_vec();
+fn completed(document: PolicyDocument, access: Access, is_global: bool) -> String {
+    let mut statements = document.statement;
     statements.push(tag_new_definitions());
     if is_global {
-        statements.push(allow(
+        statements.push(Statement::allow(
             "ListImages",
             &["ecr:Describe*", "ecr:List*"],
-            "*",
-            &json!({}),
         ));
     }
     if is_global && access == Access::Deployer {
-        statements.push(allow(
-            "PullImages",
-            &["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"],
-            "*",
-            &json!({}),
-        ));
+        let pull = ["ecr:BatchGetImage", "ecr:GetDownloadUrlForLayer"];
+        statements.push(Statement::allow("PullImages", &pull));
     }
-    text_of(&statements)
+    text_of(statements)
 }
 
-fn tag_new_definitions() -> Value {
-    let condition = json!({"StringEquals": {"ecs:CreateAction": "RegisterTaskDefinition"}});
-    allow("TagNewDefinitions", &["ecs:TagResource"], "*", &condition)
+fn tag_new_definitions() -> Statement {
+    Statement::allow("TagNewDefinitions", &["ecs:TagResource"]).when(
+        "StringEquals",
+        "ecs:CreateAction",
+        "RegisterTaskDefinition",
+    )
 }
 
 /// Reads stored inline policies. An unedited basic preset is completed, so that the text which IAM shows has all its rights.
@@ -196,27 +190,18 @@ pub(super) fn read_inline<'de, D: Deserializer<'de>>(
 }
 
 fn upgraded(text: &str) -> Option<String> {
-    let stored: Value = serde_json::from_str(text).ok()?;
-    if stored.get("Id").is_some() {
+    let stored: PolicyDocument = serde_json::from_str(text).ok()?;
+    if stored.id.is_some() {
         return None;
     }
-    let statements = items(&stored["Statement"]);
-    let cluster = statements
-        .iter()
-        .find_map(|it| it["Condition"]["ArnEquals"]["ecs:cluster"].as_str());
+    let mut statements = stored.statement.iter();
+    let cluster = statements.find_map(|statement| statement.expected("ArnEquals", CLUSTER_KEY));
     let is_written_for = |access: &Access| {
         let mut expected = basic(*access, cluster.map(str::to_owned));
         // The oldest presets lack the actions of services that were added later. None of those is ECS's.
-        for (new, old) in expected["Statement"]
-            .as_array_mut()
-            .into_iter()
-            .flatten()
-            .zip(statements)
-        {
-            if let Some(actions) = new["Action"].as_array_mut() {
-                actions.retain(|it| {
-                    crate::json::text(it).starts_with("ecs:") || items(&old["Action"]).contains(it)
-                });
+        for (new, old) in expected.statement.iter_mut().zip(&stored.statement) {
+            if let (Actions::Several(new), Actions::Several(old)) = (&mut new.action, &old.action) {
+                new.retain(|action| action.starts_with("ecs:") || old.contains(action));
             }
         }
         expected == stored
@@ -224,7 +209,8 @@ fn upgraded(text: &str) -> Option<String> {
     let access = [Access::ReadOnly, Access::Deployer, Access::Cluster]
         .into_iter()
         .find(is_written_for)?;
-    Some(completed(&stored, access, cluster.is_none()))
+    let is_global = cluster.is_none();
+    Some(completed(stored, access, is_global))
 }
 
 /// Read access to what a cluster owns.
@@ -266,98 +252,77 @@ const OWN_CHANGES: &[&str] = &[
 
 /// The preset of a user or a role whose home is `cluster`.
 pub fn with_home(access: Access, arn_scope: &ArnScope, cluster: &ClusterName) -> String {
-    let basic = basic(access, Some(arn_scope.cluster(cluster)));
-    let mut statements = items(&basic["Statement"]).to_vec();
-    statements.retain(|it| it["Sid"] == "InCluster" || it["Sid"] == "NoHostAccess");
-    let not_foreign = json!({"StringEqualsIfExists": {OWNER_KEY: cluster}});
+    let mut statements = basic(access, Some(arn_scope.cluster(cluster))).statement;
+    statements.retain(|statement| ["InCluster", "NoHostAccess"].contains(&statement.sid.as_str()));
     let mut own = OWN_READS.to_vec();
     if access >= Access::Deployer {
         own.extend(OWN_DEPLOYS);
         statements.extend(to_deploy(arn_scope, cluster));
+        statements.extend(to_pass_roles(cluster.as_str()));
     }
     if access == Access::Cluster {
         own.extend(OWN_CHANGES);
     }
     statements.extend([
-        allow("Global", GLOBAL_READS, "*", &not_foreign),
-        allow(
-            "Owned",
-            &own,
-            "*",
-            &json!({"StringEquals": {OWNER_KEY: cluster}}),
+        Statement::allow("Global", GLOBAL_READS).when(
+            "StringEqualsIfExists",
+            OWNER_KEY,
+            cluster.as_str(),
         ),
+        Statement::allow("Owned", &own).when("StringEquals", OWNER_KEY, cluster.as_str()),
     ]);
-    text_of(&statements)
+    text_of(statements)
 }
 
-fn to_deploy(arn_scope: &ArnScope, cluster: &ClusterName) -> Vec<Value> {
-    const SERVICE_KEY: &str = "iam:PassedToService";
-    let owner = json!({OWNER_KEY: cluster});
-    let pass = |sid, condition: Value| allow(sid, &["iam:PassRole"], "*", &condition);
-    vec![
-        allow(
-            "Projects",
-            &[
-                "quorate:PlanProject",
-                "quorate:ApplyProject",
-                "quorate:ManageServiceNetwork",
-            ],
-            "*",
-            &json!({"ArnEquals": {"ecs:cluster": arn_scope.cluster(cluster)}}),
+fn to_deploy(arn_scope: &ArnScope, cluster: &ClusterName) -> [Statement; 8] {
+    let name = cluster.as_str();
+    let projects = [
+        "quorate:PlanProject",
+        "quorate:ApplyProject",
+        "quorate:ManageServiceNetwork",
+    ];
+    [
+        Statement::allow("Projects", &projects).when(
+            "ArnEquals",
+            CLUSTER_KEY,
+            &arn_scope.cluster(cluster),
         ),
-        allow(
-            "ProjectSecrets",
-            &["secretsmanager:*"],
-            "arn:aws:secretsmanager:*:*:secret:compose/*",
-            &json!({"StringEquals": owner}),
-        ),
-        allow(
-            "ProjectUploads",
-            &["ecr:*"],
-            &format!("arn:aws:ecr:*:*:repository/{UPLOADS_PREFIX}*"),
-            &json!({"StringEquals": owner}),
-        ),
-        allow(
-            "ExpressLogs",
-            &["logs:CreateLogGroup"],
-            &format!("arn:aws:logs:*:*:log-group:/aws/ecs/{cluster}/*"),
-            &json!({}),
-        ),
-        allow(
+        Statement::allow("ProjectSecrets", &["secretsmanager:*"])
+            .on("arn:aws:secretsmanager:*:*:secret:compose/*")
+            .when("StringEquals", OWNER_KEY, name),
+        Statement::allow("ProjectUploads", &["ecr:*"])
+            .on(&format!("arn:aws:ecr:*:*:repository/{UPLOADS_PREFIX}*"))
+            .when("StringEquals", OWNER_KEY, name),
+        Statement::allow("ExpressLogs", &["logs:CreateLogGroup"])
+            .on(&format!("arn:aws:logs:*:*:log-group:/aws/ecs/{cluster}/*")),
+        Statement::allow(
             "Addresses",
             &["ecr:GetAuthorizationToken", "quorate:DescribeLoadBalancing"],
-            "*",
-            &json!({}),
         ),
-        allow(
-            "Definitions",
-            &["ecs:ListTagsForResource"],
-            "arn:aws:ecs:*:*:task-definition/*",
-            &json!({"StringEqualsIfExists": owner}),
-        ),
-        allow(
-            "UnownedFamilies",
-            &["ecs:RegisterTaskDefinition"],
-            "*",
-            &json!({"Null": {OWNER_KEY: "true", USED_BY_KEY: "false"}, "ForAllValues:StringEquals": {USED_BY_KEY: cluster}}),
-        ),
+        Statement::allow("Definitions", &["ecs:ListTagsForResource"])
+            .on(DEFINITIONS)
+            .when("StringEqualsIfExists", OWNER_KEY, name),
+        Statement::allow("UnownedFamilies", &["ecs:RegisterTaskDefinition"])
+            .when("Null", OWNER_KEY, "true")
+            .when("Null", USED_BY_KEY, "false")
+            .when("ForAllValues:StringEquals", USED_BY_KEY, name),
         tag_new_definitions(),
-        pass(
-            "OwnTaskRoles",
-            json!({"StringEquals": {OWNER_KEY: cluster, PASSED_AS_KEY: "task"}}),
-        ),
-        pass(
-            "TaskRolesInUse",
-            json!({"ForAnyValue:StringEquals": {USED_BY_KEY: cluster}}),
-        ),
-        pass(
-            "ExecutionRoles",
-            json!({"StringEqualsIfExists": owner, "StringEquals": {PASSED_AS_KEY: "execution"}}),
-        ),
-        pass(
-            "InfrastructureRoles",
-            json!({"StringEqualsIfExists": owner, "StringEquals": {SERVICE_KEY: "ecs.amazonaws.com"}}),
-        ),
+    ]
+}
+
+fn to_pass_roles(cluster: &str) -> [Statement; 4] {
+    let pass = |sid| Statement::allow(sid, &["iam:PassRole"]);
+    [
+        pass("OwnTaskRoles")
+            .when("StringEquals", OWNER_KEY, cluster)
+            .when("StringEquals", PASSED_AS_KEY, "task"),
+        pass("TaskRolesInUse").when("ForAnyValue:StringEquals", USED_BY_KEY, cluster),
+        pass("ExecutionRoles")
+            .when("StringEqualsIfExists", OWNER_KEY, cluster)
+            .when("StringEquals", PASSED_AS_KEY, "execution"),
+        pass("InfrastructureRoles")
+            .when("StringEqualsIfExists", OWNER_KEY, cluster)
+            .when("StringEquals", SERVICE_KEY, "ecs.amazonaws.com"),
     ]
 }
 
@@ -373,7 +338,7 @@ mod tests {
             (Access::Deployer, None),
             (Access::Cluster, cluster),
         ] {
-            let stored = basic(access, cluster.clone()).to_string();
+            let stored = basic(access, cluster.clone()).text();
             let complete = without_home(access, cluster);
             assert_eq!(upgraded(&complete), None);
             assert_eq!(upgraded(&stored), Some(complete));

@@ -5,13 +5,15 @@ use quorate_aws::input::check_at_most;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
+
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::validation;
 use serde_json::{Value, json};
 
-use super::rows::{self, Group, NAMES_MAX, named, names, page};
+use super::members::{EnabledMetric, GroupTag, Request, SuspendedProcess, TagFilter};
+use super::rows::{self, Group, NAMES_MAX, names, page};
 
+const RESOURCE_TYPE: &str = "auto-scaling-group";
 #[rustfmt::skip]
 const PROCESSES: &[&str] = &[
     "Launch", "Terminate", "AddToLoadBalancer", "AlarmNotification", "AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy",
@@ -24,139 +26,139 @@ const METRICS: &[&str] = &[
     "GroupTerminatingInstances", "GroupTotalInstances",
 ];
 
-/// Removes the items of `list` that equal one of `named`, and then adds `named` if `is_added`.
-fn edit(
-    cx: &Context<'_>,
-    request: &Value,
-    (list, is_added): (&str, bool),
-    given: Vec<Value>,
-    changes: &mut Changes,
-) -> Result<Empty, Exception> {
-    let mut group = named(cx, request)?;
-    let mut all = items(&group.data.members[list]).to_vec();
+/// Removes the `given` items from `list`, and then adds them at its end if `is_added`.
+fn edit<T: PartialEq>(
+    list: &mut Option<Vec<T>>,
+    given: impl IntoIterator<Item = T>,
+    is_added: bool,
+) {
+    let list = list.get_or_insert_default();
     for item in given {
-        all.retain(|it| *it != item);
-        all.extend(is_added.then_some(item));
+        list.retain(|old| *old != item);
+        if is_added {
+            list.push(item);
+        }
     }
-    group.data.members[list] = all.into();
-    rows::save(&group, changes)?;
-    Ok(Empty {})
 }
 
 /// SuspendProcesses and ResumeProcesses. The controller `machines` reads the processes that exist here.
 pub(super) fn suspend(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    let given = names(&request, "ScalingProcesses")?;
+    let given = names("ScalingProcesses", &request.scaling_processes)?;
     if let Some(unknown) = given.iter().find(|it| !PROCESSES.contains(it)) {
         return Err(validation(format!("{unknown} is not a scaling process.")));
     }
     let processes = if given.is_empty() { PROCESSES } else { &given };
-    let processes = processes
-        .iter()
-        .map(|it| json!({"ProcessName": it, "SuspensionReason": "User suspended"}));
+    let processes = processes.iter().map(|name| SuspendedProcess {
+        process_name: (*name).to_owned(),
+        suspension_reason: "User suspended".to_owned(),
+    });
+    let mut group = rows::find(cx, request.group_name())?;
+    let is_added = cx.operation == "SuspendProcesses";
     edit(
-        cx,
-        &request,
-        ("SuspendedProcesses", cx.operation == "SuspendProcesses"),
-        processes.collect(),
-        changes,
-    )
+        &mut group.data.members.suspended_processes,
+        processes,
+        is_added,
+    );
+    rows::save(&group, changes)?;
+    Ok(Empty {})
 }
 
 /// EnableMetricsCollection and DisableMetricsCollection.
 pub(super) fn collect_metrics(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     let is_enabled = cx.operation == "EnableMetricsCollection";
-    if is_enabled && request["Granularity"] != "1Minute" {
+    if is_enabled && request.granularity != "1Minute" {
         return Err(validation("The only valid Granularity is 1Minute."));
     }
-    let given = names(&request, "Metrics")?;
-    let entries = |names: &[&str]| {
-        Vec::from_iter(
-            names
-                .iter()
-                .map(|it| json!({"Metric": it, "Granularity": "1Minute"})),
-        )
-    };
-    let metrics = match (given.is_empty(), is_enabled) {
-        (false, _) => entries(&given),
-        (true, true) => entries(METRICS),
-        (true, false) => items(&named(cx, &request)?.data.members["EnabledMetrics"]).to_vec(),
-    };
-    edit(
-        cx,
-        &request,
-        ("EnabledMetrics", is_enabled),
-        metrics,
-        changes,
-    )
+    let given = names("Metrics", &request.metrics)?;
+    let mut group = rows::find(cx, request.group_name())?;
+    let enabled = &mut group.data.members.enabled_metrics;
+    if given.is_empty() && !is_enabled {
+        *enabled = Some(Vec::new());
+    } else {
+        let names = if given.is_empty() { METRICS } else { &given };
+        let metrics = names.iter().map(|name| EnabledMetric {
+            metric: (*name).to_owned(),
+            granularity: "1Minute".to_owned(),
+        });
+        edit(enabled, metrics, is_enabled);
+    }
+    rows::save(&group, changes)?;
+    Ok(Empty {})
 }
 
 /// AttachLoadBalancerTargetGroups and DetachLoadBalancerTargetGroups.
 pub(super) fn attach(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    let arns = names(&request, "TargetGroupARNs")?
-        .into_iter()
-        .map(Value::from)
-        .collect();
+    check_at_most("TargetGroupARNs", &request.target_group_arns, NAMES_MAX)?;
+    let mut group = rows::find(cx, request.group_name())?;
+    let is_added = cx.operation.starts_with("Attach");
     edit(
-        cx,
-        &request,
-        ("TargetGroupARNs", cx.operation.starts_with("Attach")),
-        arns,
-        changes,
-    )
+        &mut group.data.members.target_group_arns,
+        request.target_group_arns,
+        is_added,
+    );
+    rows::save(&group, changes)?;
+    Ok(Empty {})
 }
 
-pub(super) fn describe_target_groups(cx: &Context<'_>, request: Value) -> Result<Value, Exception> {
-    let group = named(cx, &request)?;
-    let states = items(&group.data.members["TargetGroupARNs"])
+pub(super) fn describe_target_groups(
+    cx: &Context<'_>,
+    request: Request,
+) -> Result<Value, Exception> {
+    let group = rows::find(cx, request.group_name())?;
+    let states = group
+        .data
+        .members
+        .target_group_arns
         .iter()
+        .flatten()
         .map(|it| json!({"LoadBalancerTargetGroupARN": it, "State": "Added"}));
     Ok(json!({"LoadBalancerTargetGroups": Value::from_iter(states)}))
 }
 
-pub(super) fn put_tag(group: &mut Record<Group>, tag: &Value) -> Result<(), Exception> {
-    let is_of_group = matches!(text(&tag["ResourceType"]), "" | "auto-scaling-group")
-        && ["", group.id()].contains(&text(&tag["ResourceId"]));
+pub(super) fn put_tag(group: &mut Record<Group>, tag: &GroupTag) -> Result<(), Exception> {
+    let is_of_group = ["", RESOURCE_TYPE].contains(&tag.resource_type.as_str())
+        && ["", group.id()].contains(&tag.resource_id.as_str());
     if !is_of_group {
         return Err(validation(
             "A tag's ResourceType must be auto-scaling-group, and its ResourceId the group's name.",
         ));
     }
-    let key = text(&tag["Key"]).to_owned();
-    group.data.unpropagated.remove(&key);
-    group
-        .data
-        .unpropagated
-        .extend((tag["PropagateAtLaunch"] == false).then(|| key.clone()));
-    group.tag([(key, text(&tag["Value"]).to_owned())])
+    if tag.propagate_at_launch == Some(false) {
+        group.data.unpropagated.insert(tag.key.clone());
+    } else {
+        group.data.unpropagated.remove(&tag.key);
+    }
+    group.tag([(tag.key.clone(), tag.value.clone())])
 }
 
 /// CreateOrUpdateTags and DeleteTags.
 pub(super) fn retag(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    let tags = items(&request["Tags"]);
+    let tags = &request.tags;
     check_at_most("Tags", tags, NAMES_MAX)?;
-    for name in std::collections::BTreeSet::from_iter(tags.iter().map(|it| text(&it["ResourceId"])))
+    for name in
+        std::collections::BTreeSet::from_iter(tags.iter().map(|tag| tag.resource_id.as_str()))
     {
         let mut group = rows::find(cx, name)?;
-        for tag in tags.iter().filter(|it| it["ResourceId"] == name) {
+        for tag in tags.iter().filter(|tag| tag.resource_id == name) {
             if cx.operation == "DeleteTags" {
-                group.data.unpropagated.remove(text(&tag["Key"]));
-                group.untag(&[text(&tag["Key"]).to_owned()]);
+                group.data.unpropagated.remove(&tag.key);
+                group.untag(std::slice::from_ref(&tag.key));
             } else {
                 put_tag(&mut group, tag)?;
             }
@@ -166,16 +168,19 @@ pub(super) fn retag(
     Ok(Empty {})
 }
 
-pub(super) fn tags(group: &Record<Group>) -> impl Iterator<Item = Value> {
-    group.tags.iter().map(|tag| {
-        let propagates = !group.data.unpropagated.contains(&tag.key);
-        json!({"ResourceId": group.id(), "ResourceType": "auto-scaling-group", "Key": tag.key, "Value": tag.value, "PropagateAtLaunch": propagates})
+pub(super) fn tags(group: &Record<Group>) -> impl Iterator<Item = GroupTag> {
+    group.tags.iter().map(|tag| GroupTag {
+        resource_id: group.id().to_owned(),
+        resource_type: RESOURCE_TYPE.to_owned(),
+        key: tag.key.clone(),
+        value: tag.value.clone(),
+        propagate_at_launch: Some(!group.data.unpropagated.contains(&tag.key)),
     })
 }
 
 pub(super) fn describe_tags(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     paging: &Paging,
 ) -> Result<Value, Exception> {
     let filters = Filters::of(&request)?;
@@ -187,23 +192,26 @@ pub(super) fn describe_tags(
                 .iter()
                 .all(|filter| passes(filter, tag) == Some(true))
         });
-        found.extend(passing.map(|tag| (format!("{}:{}", group.id(), text(&tag["Key"])), tag)));
+        found.extend(passing.map(|tag| (format!("{}:{}", group.id(), tag.key), tag)));
     }
     found.sort_by(|(one, _), (other, _)| one.cmp(other));
     page(paging, "Tags", found.into_iter())
 }
 
 /// The filters of DescribeTags or DescribeAutoScalingGroups. All filters are about tags.
-pub(super) struct Filters<'a>(&'a [Value]);
+pub(super) struct Filters<'a>(&'a [TagFilter]);
 
 impl<'a> Filters<'a> {
-    pub(super) fn of(request: &'a Value) -> Result<Self, Exception> {
-        let filters = items(&request["Filters"]);
+    pub(super) fn of(request: &'a Request) -> Result<Self, Exception> {
+        let filters = &request.filters;
         check_at_most("Filters", filters, NAMES_MAX)?;
-        match filters.iter().find(|it| passes(it, &Value::Null).is_none()) {
+        match filters
+            .iter()
+            .find(|it| passes(it, &GroupTag::default()).is_none())
+        {
             Some(unknown) => Err(validation(format!(
                 "Filter type {} is not correct.",
-                text(&unknown["Name"])
+                unknown.name
             ))),
             None => Ok(Self(filters)),
         }
@@ -217,20 +225,15 @@ impl<'a> Filters<'a> {
 }
 
 /// Whether a tag passes a filter. Returns `None` for an unknown filter.
-fn passes(filter: &Value, tag: &Value) -> Option<bool> {
-    let has = |member: &str| {
-        items(&filter["Values"]).iter().any(|it| {
-            *it == tag[member]
-                || tag[member]
-                    .as_bool()
-                    .is_some_and(|flag| text(it).parse() == Ok(flag))
-        })
-    };
-    Some(match text(&filter["Name"]) {
-        "auto-scaling-group" => has("ResourceId"),
-        "key" | "tag-key" => has("Key"),
-        "value" | "tag-value" => has("Value"),
-        "propagate-at-launch" => has("PropagateAtLaunch"),
-        other => tag["Key"] == other.strip_prefix("tag:")? && has("Value"),
+fn passes(filter: &TagFilter, tag: &GroupTag) -> Option<bool> {
+    let has = |value: &String| filter.values.contains(value);
+    Some(match filter.name.as_str() {
+        RESOURCE_TYPE => has(&tag.resource_id),
+        "key" | "tag-key" => has(&tag.key),
+        "value" | "tag-value" => has(&tag.value),
+        "propagate-at-launch" => tag
+            .propagate_at_launch
+            .is_some_and(|flag| has(&flag.to_string())),
+        other => tag.key == other.strip_prefix("tag:")? && has(&tag.value),
     })
 }

@@ -9,6 +9,7 @@ use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{check_size, error, validation};
 use serde_json::{Value, json};
 
+use super::members::Request;
 use super::rows::{BYTES_MAX, Group, LaunchConfiguration, arn_of, names, page};
 
 pub(super) fn create(
@@ -43,10 +44,13 @@ pub(super) fn create(
 
 pub(super) fn describe(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     paging: &Paging,
 ) -> Result<Value, Exception> {
-    let wanted = names(&request, "LaunchConfigurationNames")?;
+    let wanted = names(
+        "LaunchConfigurationNames",
+        &request.launch_configuration_names,
+    )?;
     let found = Record::<LaunchConfiguration>::resumed(cx.state, "", paging)
         .filter(|it| wanted.is_empty() || wanted.contains(&it.id()));
     page(
@@ -58,10 +62,10 @@ pub(super) fn describe(
 
 pub(super) fn delete(
     cx: &Context<'_>,
-    request: Value,
+    request: Request,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    let name = text(&request["LaunchConfigurationName"]);
+    let name = request.launch_configuration_name.as_str();
     let record = Record::<LaunchConfiguration>::get(cx.state, name);
     let record = record.ok_or_else(|| {
         validation(format!(
@@ -69,7 +73,7 @@ pub(super) fn delete(
         ))
     })?;
     if let Some(group) = Record::<Group>::list(cx.state, "")
-        .find(|it| it.data.members["LaunchConfigurationName"] == name)
+        .find(|it| it.data.members.launch_configuration_name.as_deref() == Some(name))
     {
         return Err(error(
             "ResourceInUseFault",

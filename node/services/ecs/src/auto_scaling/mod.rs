@@ -1,10 +1,11 @@
 //! Amazon EC2 Auto Scaling. A group's sizes drive managed scaling, and everything else about a group is only stored.
 //!
-//! The handlers keep requests as JSON, because most members only have to be returned unchanged. The model validates the members.
+//! Most members only have to be returned unchanged, so only those in `members` have a type. The model validates all of them.
 
 mod group_lists;
 mod groups;
 mod launch_configurations;
+mod members;
 mod parts;
 mod rows;
 

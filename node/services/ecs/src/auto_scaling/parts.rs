@@ -5,12 +5,12 @@ use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::text;
+use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{derived_uuid, validation};
 use serde_json::{Value, json};
 
-use super::rows::{self, Group, named, names, page};
+use super::rows::{self, Group, NAMES_MAX, page};
 
 /// The names that the API uses for one kind of part.
 #[derive(Clone, Copy)]
@@ -46,6 +46,17 @@ const ACTION: PartKind = PartKind {
     ]),
     defaults: "{}",
 };
+
+/// Finds the group that a request names.
+fn named(cx: &Context<'_>, request: &Value) -> Result<Record<Group>, Exception> {
+    rows::find(cx, text(&request["AutoScalingGroupName"]))
+}
+
+/// The texts of a list in a request.
+fn names<'a>(request: &'a Value, member: &str) -> Result<Vec<&'a str>, Exception> {
+    quorate_aws::input::check_at_most(member, items(&request[member]), NAMES_MAX)?;
+    Ok(items(&request[member]).iter().map(text).collect())
+}
 
 fn kind_of(cx: &Context<'_>) -> PartKind {
     match cx.operation {

@@ -11,13 +11,15 @@ use quorate_core::placement::GROUP;
 use quorate_core::state::{Instance, InstanceStatus};
 use quorate_services_base::access::{Need, values_at};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
+use quorate_services_base::json::items;
 use quorate_services_base::operation::Operation;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::{check_size, derived_uuid, validation};
 use quorate_services_network::ec2::launch_templates;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+use super::members::GroupMembers;
 
 /// The size limit of a group with its hooks, policies and scheduled actions, and of a launch configuration.
 pub(super) const BYTES_MAX: usize = 64 << 10;
@@ -28,7 +30,7 @@ pub(super) const NAMES_MAX: usize = 100;
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Group {
     /// The members of the group, as DescribeAutoScalingGroups returns them.
-    pub(super) members: Value,
+    pub(super) members: GroupMembers,
     /// The keys of the tags whose `PropagateAtLaunch` is false.
     pub(super) unpropagated: BTreeSet<String>,
     /// The hooks, policies and scheduled actions, by the member that holds their name, and by name.
@@ -51,49 +53,43 @@ impl Resource for LaunchConfiguration {
 
 impl Group {
     pub fn name(&self) -> &str {
-        text(&self.members["AutoScalingGroupName"])
-    }
-
-    fn size(&self, member: &str) -> usize {
-        let size = self.members[member].as_u64().unwrap_or_default();
-        usize::try_from(size).unwrap_or(usize::MAX)
+        &self.members.auto_scaling_group_name
     }
 
     pub fn min(&self) -> usize {
-        self.size("MinSize")
+        usize::try_from(self.members.min_size).unwrap_or(0)
     }
 
     pub fn max(&self) -> usize {
-        self.size("MaxSize")
+        usize::try_from(self.members.max_size).unwrap_or(0)
     }
 
     pub fn desired(&self) -> usize {
-        self.size("DesiredCapacity")
+        usize::try_from(self.members.desired_capacity).unwrap_or(0)
     }
 
     /// Sets the desired capacity, within the group's sizes. Returns whether it has changed.
     pub fn set_desired(&mut self, size: usize) -> bool {
         let (before, size) = (self.desired(), size.min(self.max()).max(self.min()));
-        self.members["DesiredCapacity"] = size.into();
+        self.members.desired_capacity = i64::try_from(size).unwrap_or(i64::MAX);
         before != size
     }
 
     /// Whether the group was deleted, and waits for its machines to be destroyed.
     pub fn is_deleted(&self) -> bool {
-        !self.members["Status"].is_null()
+        self.members.status.is_some()
     }
 
     /// Whether a scale-in must spare the group's busy machines. A maximum size of 0 ends the protection, because Terraform empties a
     /// group in that way before it deletes the group.
     pub fn is_protected(&self) -> bool {
-        self.members["NewInstancesProtectedFromScaleIn"] == true && self.max() > 0
+        self.members.protects_instances && self.max() > 0
     }
 
     /// Whether SuspendProcesses has turned off `process`, such as `Launch`.
     pub fn is_suspended(&self, process: &str) -> bool {
-        items(&self.members["SuspendedProcesses"])
-            .iter()
-            .any(|it| it["ProcessName"] == process)
+        let mut suspended = self.members.suspended_processes.iter().flatten();
+        suspended.any(|one| one.process_name == process)
     }
 
     /// The registered instances that have the group's attribute.
@@ -141,36 +137,17 @@ impl Group {
 
     /// The data of the group's launch template, or its launch configuration.
     fn launch_data(&self, state: &State) -> Option<Value> {
-        match TEMPLATE_POINTERS
-            .iter()
-            .find_map(|at| self.members.pointer(at))
-        {
-            Some(template) => launch_templates::data(
-                state,
-                text(&template["LaunchTemplateId"]),
-                text(&template["Version"]),
-            ),
-            None => Some(
-                Record::<LaunchConfiguration>::get(
-                    state,
-                    text(&self.members["LaunchConfigurationName"]),
-                )?
+        if let Some(template) = self.members.template() {
+            let id = template.launch_template_id.as_deref()?;
+            return launch_templates::data(state, id, template.version.as_deref()?);
+        }
+        let name = self.members.launch_configuration_name.as_deref()?;
+        Some(
+            Record::<LaunchConfiguration>::get(state, name)?
                 .data
                 .members,
-            ),
-        }
+        )
     }
-}
-
-/// The places where a group can name its launch template.
-pub(super) const TEMPLATE_POINTERS: [&str; 2] = [
-    "/LaunchTemplate",
-    "/MixedInstancesPolicy/LaunchTemplate/LaunchTemplateSpecification",
-];
-
-/// Finds the group that a request names.
-pub(super) fn named(cx: &Context<'_>, request: &Value) -> Result<Record<Group>, Exception> {
-    find(cx, text(&request["AutoScalingGroupName"]))
 }
 
 pub(super) fn find(cx: &Context<'_>, name: &str) -> Result<Record<Group>, Exception> {
@@ -202,17 +179,17 @@ pub(super) fn arn_of(cx: &Context<'_>, kind: &str, name: &str) -> String {
     arn::regional(cx.arn_scope, super::NAME, &resource)
 }
 
-/// The texts of a list in a request.
-pub(super) fn names<'a>(request: &'a Value, member: &str) -> Result<Vec<&'a str>, Exception> {
-    quorate_aws::input::check_at_most(member, items(&request[member]), NAMES_MAX)?;
-    Ok(items(&request[member]).iter().map(text).collect())
+/// Checks the length of a list of names in a request.
+pub(super) fn names<'a>(member: &str, list: &'a [String]) -> Result<Vec<&'a str>, Exception> {
+    quorate_aws::input::check_at_most(member, list, NAMES_MAX)?;
+    Ok(list.iter().map(String::as_str).collect())
 }
 
 /// A response with one page of `found` as its `member`. The items must be sorted by key.
 pub(super) fn page(
     paging: &Paging,
     member: &str,
-    found: impl Iterator<Item = (String, Value)>,
+    found: impl Iterator<Item = (String, impl Serialize)>,
 ) -> Result<Value, Exception> {
     let Page { items, next_token } =
         paging

@@ -3,11 +3,13 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_aws::policy::{DOCUMENT_BYTES_MAX, PolicyKind};
+use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::check_name;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::rows::{EntityKind, ManagedPolicy, PRESET_POLICY, last_name};
 use quorate_services_base::records::{Changes, Record};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::documents::{parse_policy, policy_size};
@@ -15,11 +17,18 @@ use super::request::{Request, check_quota, encoded, page};
 
 const ATTACHED_MAX: usize = 20;
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct AttachedPolicy {
+    policy_name: String,
+    policy_arn: String,
+}
+
 pub(super) fn put_inline(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut entity = request.entity(cx)?;
     check_name(&request.policy_name, 128)?;
     let document = request.policy_document.unwrap_or_default();
@@ -48,7 +57,7 @@ pub(super) fn put_inline(
         DOCUMENT_BYTES_MAX,
     )?;
     changes.put(&entity);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn get_inline(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
@@ -73,7 +82,7 @@ pub(super) fn list_inline(
         "PolicyNames",
         request.entity(cx)?.data.inline.into_keys(),
         String::clone,
-        Value::from,
+        |name| name,
     )
 }
 
@@ -81,7 +90,7 @@ pub(super) fn delete_inline(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut entity = request.entity(cx)?;
     entity
         .data
@@ -89,7 +98,7 @@ pub(super) fn delete_inline(
         .remove(&request.policy_name)
         .ok_or_else(|| no_inline_policy(entity.kind(), &request))?;
     changes.put(&entity);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 fn no_inline_policy(kind: EntityKind, request: &Request) -> Exception {
@@ -104,7 +113,7 @@ pub(super) fn attach(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut entity = request.entity(cx)?;
     let policy = Record::<ManagedPolicy>::with_arn(cx.state, cx.arn_scope, &request.policy_arn)?;
     if let Err(at) = entity.data.attached.binary_search(&request.policy_arn) {
@@ -119,7 +128,7 @@ pub(super) fn attach(
         ATTACHED_MAX,
     )?;
     changes.put(&entity);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn list_attached(
@@ -137,20 +146,19 @@ pub(super) fn list_attached(
         .attached
         .into_iter()
         .filter(has_path);
-    page(
-        paging,
-        "AttachedPolicies",
-        attached,
-        String::clone,
-        |arn| json!({"PolicyName": last_name(&arn), "PolicyArn": arn}),
-    )
+    page(paging, "AttachedPolicies", attached, String::clone, |arn| {
+        AttachedPolicy {
+            policy_name: last_name(&arn).to_owned(),
+            policy_arn: arn,
+        }
+    })
 }
 
 pub(super) fn detach(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut entity = request.entity(cx)?;
     let at = entity.data.attached.binary_search(&request.policy_arn);
     entity.data.attached.remove(
@@ -163,5 +171,5 @@ pub(super) fn detach(
         .references
         .retain(|key| policy.as_ref().is_none_or(|policy| *key != policy.key));
     changes.put(&entity);
-    Ok(json!({}))
+    Ok(Empty {})
 }

@@ -3,6 +3,7 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_aws::policy::PolicyKind;
+use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::rows::{Entity, EntityKind};
@@ -109,7 +110,7 @@ pub(super) fn delete(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let entity = request.entity(cx)?;
     let Entity {
         attached,
@@ -143,7 +144,7 @@ pub(super) fn delete(
     }
     changes.delete(&entity);
     withdraw_trust(cx, &entity, changes);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// Replaces a deleted user or role in trust policies, so that a new one of the same name is not trusted.
@@ -192,11 +193,11 @@ pub(super) fn retag(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut entity = request.entity(cx)?;
     request.retag(&mut entity)?;
     changes.put(&entity);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn list_tags(
@@ -238,7 +239,7 @@ pub(super) fn add_to_group(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let (group, mut user) = group_and_user(cx, &request)?;
     if user.data.groups.insert(group.id().to_owned()) {
         user.references.push(group.key);
@@ -249,14 +250,14 @@ pub(super) fn add_to_group(
         GROUPS_OF_A_USER_MAX,
     )?;
     changes.put(&user);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn remove_from_group(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let (group, mut user) = group_and_user(cx, &request)?;
     if !user.data.groups.remove(group.id()) {
         return Err(no_such_entity(format!(
@@ -266,7 +267,7 @@ pub(super) fn remove_from_group(
     }
     user.references.retain(|key| *key != group.key);
     changes.put(&user);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 fn group_and_user(

@@ -3,15 +3,16 @@
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
+use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::user_id;
 use quorate_services_base::records::{Changes, Record, Resource};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::request::{
-    Request, already_exists, check_quota, delete_conflict, page, shown_tags, tag_page,
+    IamTag, Request, already_exists, check_quota, delete_conflict, page, shown_tags, tag_page,
 };
 
 /// An instance profile. The row's id is its name in lower case, and the row refers to its role.
@@ -29,27 +30,45 @@ impl Resource for InstanceProfile {
     const KIND: &'static str = "iam:instance-profile";
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownProfile {
+    #[serde(flatten)]
+    profile: InstanceProfile,
+    roles: Vec<Value>,
+    tags: Option<Vec<IamTag>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ProfileResponse {
+    instance_profile: ShownProfile,
+}
+
 pub(super) fn find(cx: &Context<'_>, name: &str) -> Result<Record<InstanceProfile>, Exception> {
     Record::get(cx.state, &name.to_ascii_lowercase())
         .ok_or_else(|| no_such_entity(format!("Instance Profile {name} cannot be found.")))
 }
 
-fn shown(cx: &Context<'_>, profile: &Record<InstanceProfile>) -> Value {
-    let mut shown = json!(profile.data);
-    shown["Roles"] = profile
+fn shown(cx: &Context<'_>, profile: &Record<InstanceProfile>) -> ShownProfile {
+    let roles = profile
         .references
         .iter()
-        .filter_map(|key| Some(super::entities::shown(cx, &Record::at(cx.state, key)?)))
-        .collect();
-    shown["Tags"] = shown_tags(&profile.tags).into();
-    shown
+        .filter_map(|key| Record::at(cx.state, key));
+    ShownProfile {
+        profile: profile.data.clone(),
+        roles: roles
+            .map(|role| super::entities::shown(cx, &role))
+            .collect(),
+        tags: shown_tags(&profile.tags),
+    }
 }
 
 pub(super) fn create(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<ProfileResponse, Exception> {
     let (name, path) = (
         &request.instance_profile_name,
         request.path.as_deref().unwrap_or("/"),
@@ -75,11 +94,15 @@ pub(super) fn create(
     );
     request.retag(&mut profile)?;
     changes.put(&profile);
-    Ok(json!({"InstanceProfile": shown(cx, &profile)}))
+    Ok(ProfileResponse {
+        instance_profile: shown(cx, &profile),
+    })
 }
 
-pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
-    Ok(json!({"InstanceProfile": shown(cx, &find(cx, &request.instance_profile_name)?)}))
+pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<ProfileResponse, Exception> {
+    Ok(ProfileResponse {
+        instance_profile: shown(cx, &find(cx, &request.instance_profile_name)?),
+    })
 }
 
 /// Lists all instance profiles, or the profiles of one role.
@@ -113,7 +136,7 @@ pub(super) fn update(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut profile = find(cx, &request.instance_profile_name)?;
     request.retag(&mut profile)?;
     if cx.operation == "AddRoleToInstanceProfile" {
@@ -131,14 +154,14 @@ pub(super) fn update(
         1,
     )?;
     changes.put(&profile);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn delete(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let profile = find(cx, &request.instance_profile_name)?;
     if !profile.references.is_empty() {
         return Err(delete_conflict(
@@ -146,7 +169,7 @@ pub(super) fn delete(
         ));
     }
     changes.delete(&profile);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn list_tags(

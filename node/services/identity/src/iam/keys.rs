@@ -9,10 +9,28 @@ use quorate_services_base::context::{Context, Intent, Outcome, json_body};
 use quorate_services_base::identity::rows::Entity;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::records::Record;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::request::{Request, page};
 use crate::{access_keys, key_times};
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownKey {
+    user_name: String,
+    access_key_id: String,
+    status: &'static str,
+    create_date: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret_access_key: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct CreatedKey {
+    access_key: ShownKey,
+}
 
 pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     let user = input.read::<Request>()?.entity(cx)?;
@@ -22,8 +40,8 @@ pub(super) fn create(cx: &Context<'_>, input: Input) -> Result<Intent, Exception
 pub(super) fn created(cx: &Context<'_>, outcome: &Outcome) -> Result<Bytes, Exception> {
     let (key, secret) = access_keys::with_secret(cx, outcome)?;
     let mut key = shown(cx, key);
-    key["SecretAccessKey"] = secret.into();
-    Ok(json_body(&json!({"AccessKey": key})))
+    key.secret_access_key = Some(secret);
+    Ok(json_body(&CreatedKey { access_key: key }))
 }
 
 pub(super) fn list(
@@ -77,10 +95,16 @@ pub(super) fn of_user<'a>(
         .filter(|key| key.user.eq_ignore_ascii_case(user.id()))
 }
 
-fn shown(cx: &Context<'_>, key: &AccessKey) -> Value {
+fn shown(cx: &Context<'_>, key: &AccessKey) -> ShownKey {
     let status = match key_times::is_expired(cx.state, &key.id, cx.now) {
         true => KeyStatus::Inactive,
         false => key.status,
     };
-    json!({"UserName": key.user, "AccessKeyId": key.id, "Status": status.as_str(), "CreateDate": key.created_at.as_epoch_seconds()})
+    ShownKey {
+        user_name: key.user.clone(),
+        access_key_id: key.id.clone(),
+        status: status.as_str(),
+        create_date: key.created_at.as_epoch_seconds(),
+        secret_access_key: None,
+    }
 }

@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
 use quorate_aws::policy::PolicyKind;
+use quorate_resources::Empty;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::rows::{Entity, EntityKind, ManagedPolicy, PolicyVersion};
 use quorate_services_base::identity::rows::{check_name, unique_id};
 use quorate_services_base::records::{Changes, Record};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::documents::{parse_policy, policy_size};
 use super::request::{
-    Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags, tag_page,
+    IamTag, Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags,
+    tag_page,
 };
 
 const VERSIONS_MAX: usize = 5;
@@ -22,11 +25,49 @@ const POLICY_SIZE_MAX: usize = 6144;
 
 type Stored = Record<ManagedPolicy>;
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct PolicyResponse {
+    policy: ShownPolicy,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct VersionResponse {
+    policy_version: ShownVersion,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownPolicy {
+    policy_name: String,
+    policy_id: String,
+    arn: String,
+    path: String,
+    description: Option<String>,
+    default_version_id: String,
+    attachment_count: usize,
+    permissions_boundary_usage_count: usize,
+    is_attachable: bool,
+    create_date: f64,
+    update_date: Option<f64>,
+    tags: Option<Vec<IamTag>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownVersion {
+    version_id: String,
+    is_default_version: bool,
+    create_date: f64,
+    document: Option<String>,
+}
+
 pub(super) fn create(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<PolicyResponse, Exception> {
     let (name, id) = (
         &request.policy_name,
         request.policy_name.to_ascii_lowercase(),
@@ -55,11 +96,15 @@ pub(super) fn create(
     add_version(cx, &mut policy.data, &request)?;
     request.retag(&mut policy)?;
     changes.put(&policy);
-    Ok(json!({"Policy": shown(cx, &policy, &BTreeMap::new())}))
+    Ok(PolicyResponse {
+        policy: shown(cx, &policy, &BTreeMap::new()),
+    })
 }
 
-pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
-    Ok(json!({"Policy": shown(cx, &find(cx, &request)?, &attachment_counts(cx))}))
+pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<PolicyResponse, Exception> {
+    Ok(PolicyResponse {
+        policy: shown(cx, &find(cx, &request)?, &attachment_counts(cx)),
+    })
 }
 
 pub(super) fn list(
@@ -101,7 +146,7 @@ pub(super) fn delete(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let policy = find_own(cx, &request)?;
     if attachment_counts(cx).contains_key(&request.policy_arn) {
         return Err(delete_conflict(
@@ -114,18 +159,18 @@ pub(super) fn delete(
         ));
     }
     changes.delete(&policy);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn retag(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut policy = find_own(cx, &request)?;
     request.retag(&mut policy)?;
     changes.put(&policy);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn list_tags(
@@ -140,14 +185,16 @@ pub(super) fn create_version(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<VersionResponse, Exception> {
     let mut policy = find_own(cx, &request)?;
     let number = add_version(cx, &mut policy.data, &request)?;
     if request.set_as_default {
         policy.data.default_version = number;
     }
     changes.put(&policy);
-    Ok(json!({"PolicyVersion": shown_version(&policy.data, number)}))
+    Ok(VersionResponse {
+        policy_version: shown_version(&policy.data, number),
+    })
 }
 
 fn add_version(
@@ -170,12 +217,17 @@ fn add_version(
     Ok(policy.last_version)
 }
 
-pub(super) fn get_version(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn get_version(
+    cx: &Context<'_>,
+    request: Request,
+) -> Result<VersionResponse, Exception> {
     let policy = find(cx, &request)?.data;
     let number = version_number(&policy, &request)?;
     let mut version = shown_version(&policy, number);
-    version["Document"] = encoded(&policy.versions[&number].document).into();
-    Ok(json!({"PolicyVersion": version}))
+    version.document = Some(encoded(&policy.versions[&number].document));
+    Ok(VersionResponse {
+        policy_version: version,
+    })
 }
 
 pub(super) fn list_versions(
@@ -198,18 +250,18 @@ pub(super) fn set_default_version(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut policy = find_own(cx, &request)?;
     policy.data.default_version = version_number(&policy.data, &request)?;
     changes.put(&policy);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn delete_version(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut policy = find_own(cx, &request)?;
     let number = version_number(&policy.data, &request)?;
     if number == policy.data.default_version {
@@ -219,7 +271,7 @@ pub(super) fn delete_version(
     }
     policy.data.versions.remove(&number);
     changes.put(&policy);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 pub(super) fn list_entities(
@@ -301,24 +353,31 @@ fn attachment_counts(cx: &Context<'_>) -> BTreeMap<String, usize> {
     counts
 }
 
-fn shown(cx: &Context<'_>, policy: &Stored, counts: &BTreeMap<String, usize>) -> Value {
-    let (data, arn) = (&policy.data, policy.arn(cx.arn_scope));
-    json!({
-        "PolicyName": data.name,
-        "PolicyId": data.id,
-        "Path": data.path,
-        "Description": data.description,
-        "DefaultVersionId": format!("v{}", data.default_version),
-        "AttachmentCount": counts.get(&arn).unwrap_or(&0),
-        "PermissionsBoundaryUsageCount": 0,
-        "IsAttachable": true,
-        "CreateDate": data.created_at.as_epoch_seconds(),
-        "UpdateDate": data.versions.values().next_back().map(|version| version.created_at.as_epoch_seconds()),
-        "Tags": shown_tags(&policy.tags),
-        "Arn": arn,
-    })
+fn shown(cx: &Context<'_>, policy: &Stored, counts: &BTreeMap<String, usize>) -> ShownPolicy {
+    let data = &policy.data;
+    let arn = policy.arn(cx.arn_scope);
+    let newest = data.versions.values().next_back();
+    ShownPolicy {
+        policy_name: data.name.clone(),
+        policy_id: data.id.clone(),
+        path: data.path.clone(),
+        description: data.description.clone(),
+        default_version_id: format!("v{}", data.default_version),
+        attachment_count: counts.get(&arn).copied().unwrap_or(0),
+        permissions_boundary_usage_count: 0,
+        is_attachable: true,
+        create_date: data.created_at.as_epoch_seconds(),
+        update_date: newest.map(|version| version.created_at.as_epoch_seconds()),
+        tags: shown_tags(&policy.tags),
+        arn,
+    }
 }
 
-fn shown_version(policy: &ManagedPolicy, number: u32) -> Value {
-    json!({"VersionId": format!("v{number}"), "IsDefaultVersion": number == policy.default_version, "CreateDate": policy.versions[&number].created_at.as_epoch_seconds()})
+fn shown_version(policy: &ManagedPolicy, number: u32) -> ShownVersion {
+    ShownVersion {
+        version_id: format!("v{number}"),
+        is_default_version: number == policy.default_version,
+        create_date: policy.versions[&number].created_at.as_epoch_seconds(),
+        document: None,
+    }
 }

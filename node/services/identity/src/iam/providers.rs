@@ -2,18 +2,51 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
+use quorate_resources::Empty;
 use quorate_services_base::access::Need;
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::provider::{Provider, provider_arn, provider_id};
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::error;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
 
-use super::request::{Request, already_exists, check_quota, shown_tags, tag_page};
+use super::request::{IamTag, Request, already_exists, check_quota, shown_tags, tag_page};
 
 /// IAM's quotas.
 const CLIENT_IDS_MAX: usize = 100;
 const THUMBPRINTS_MAX: usize = 5;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct CreatedProvider {
+    #[serde(rename = "OpenIDConnectProviderArn")]
+    arn: String,
+    tags: Option<Vec<IamTag>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ShownProvider {
+    url: String,
+    #[serde(rename = "ClientIDList")]
+    client_ids: Vec<String>,
+    thumbprint_list: Vec<String>,
+    create_date: f64,
+    tags: Option<Vec<IamTag>>,
+}
+
+#[derive(Serialize)]
+pub(super) struct ProviderList {
+    #[serde(rename = "OpenIDConnectProviderList")]
+    providers: Vec<ListedProvider>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ListedProvider {
+    arn: String,
+}
 
 pub fn need(cx: &Context<'_>, action: String, named: &str) -> Need {
     let id = provider_id(cx.arn_scope, named);
@@ -54,7 +87,7 @@ pub(super) fn create(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<CreatedProvider, Exception> {
     let is_url = request.url.is_ascii()
         && request.url.parse::<http::Uri>().is_ok()
         && !request.url.contains(['?', '#', '@', '*']);
@@ -86,37 +119,41 @@ pub(super) fn create(
     let mut record = Record::new(id, provider);
     request.retag(&mut record)?;
     save(&record, changes)?;
-    Ok(
-        json!({"OpenIDConnectProviderArn": provider_arn(cx.arn_scope, id), "Tags": shown_tags(&record.tags)}),
-    )
+    Ok(CreatedProvider {
+        arn: provider_arn(cx.arn_scope, id),
+        tags: shown_tags(&record.tags),
+    })
 }
 
-pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<ShownProvider, Exception> {
     let Record {
         key, data, tags, ..
     } = find(cx, &request)?;
-    Ok(json!({
-        "Url": key.id,
-        "ClientIDList": data.client_ids,
-        "ThumbprintList": data.thumbprints,
-        "CreateDate": data.created_at.as_epoch_seconds(),
-        "Tags": shown_tags(&tags),
-    }))
+    Ok(ShownProvider {
+        url: key.id,
+        client_ids: data.client_ids,
+        thumbprint_list: data.thumbprints,
+        create_date: data.created_at.as_epoch_seconds(),
+        tags: shown_tags(&tags),
+    })
 }
 
-pub(super) fn list(cx: &Context<'_>, _: Request) -> Result<Value, Exception> {
-    let all = Record::<Provider>::list(cx.state, "")
-        .map(|it| json!({"Arn": provider_arn(cx.arn_scope, it.id())}));
-    Ok(json!({"OpenIDConnectProviderList": Value::from_iter(all)}))
+pub(super) fn list(cx: &Context<'_>, _: Request) -> Result<ProviderList, Exception> {
+    let all = Record::<Provider>::list(cx.state, "").map(|it| ListedProvider {
+        arn: provider_arn(cx.arn_scope, it.id()),
+    });
+    Ok(ProviderList {
+        providers: all.collect(),
+    })
 }
 
 pub(super) fn delete(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     changes.delete(&find(cx, &request)?);
-    Ok(json!({}))
+    Ok(Empty {})
 }
 
 /// Changes the audiences, the thumbprints or the tags.
@@ -124,7 +161,7 @@ pub(super) fn update(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Empty, Exception> {
     let mut record = find(cx, &request)?;
     request.retag(&mut record)?;
     record.data.client_ids.retain(|id| *id != request.client_id);
@@ -135,7 +172,7 @@ pub(super) fn update(
         }
         _ => {}
     }
-    save(&record, changes).map(|()| json!({}))
+    save(&record, changes).map(|()| Empty {})
 }
 
 pub(super) fn list_tags(

@@ -7,7 +7,7 @@ use quorate_core::documents::{Tag, Tags};
 use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::{Entity, EntityKind};
 use quorate_services_base::records::Record;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// All but the unreserved characters of RFC 3986.
@@ -50,13 +50,13 @@ pub(super) struct Request {
     #[serde(rename = "ClientIDList")]
     pub(super) client_id_list: Vec<String>,
     pub(super) thumbprint_list: Vec<String>,
-    tags: Vec<RequestTag>,
+    tags: Vec<IamTag>,
     tag_keys: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct RequestTag {
+pub(super) struct IamTag {
     key: String,
     value: String,
 }
@@ -104,17 +104,17 @@ pub(super) fn calling_user<'a>(cx: &Context<'a>) -> &'a str {
 }
 
 /// Renders one page of `items` as the response's `member`. The items must be sorted by key.
-pub(super) fn page<T>(
+pub(super) fn page<T, S: Serialize>(
     paging: &Paging,
     member: &str,
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> String,
-    show: impl Fn(T) -> Value,
+    show: impl Fn(T) -> S,
 ) -> Result<Value, Exception> {
     let page = paging
         .clamped()
         .page(Order::Ascending, items.into_iter(), key)?;
-    let items: Value = page.items.into_iter().map(show).collect();
+    let items: Vec<S> = page.items.into_iter().map(show).collect();
     Ok(json!({member: items, "IsTruncated": page.next_token.is_some(), "Marker": page.next_token}))
 }
 
@@ -124,12 +124,15 @@ pub(super) fn tag_page(paging: &Paging, mut tags: Tags) -> Result<Value, Excepti
 }
 
 /// Renders the tags, or returns `None` if there are no tags.
-pub(super) fn shown_tags(tags: &Tags) -> Option<Value> {
+pub(super) fn shown_tags(tags: &Tags) -> Option<Vec<IamTag>> {
     (!tags.is_empty()).then(|| tags.iter().map(shown_tag).collect())
 }
 
-fn shown_tag(tag: &Tag) -> Value {
-    json!({"Key": tag.key, "Value": tag.value})
+fn shown_tag(tag: &Tag) -> IamTag {
+    IamTag {
+        key: tag.key.clone(),
+        value: tag.value.clone(),
+    }
 }
 
 /// IAM returns documents URL-encoded.

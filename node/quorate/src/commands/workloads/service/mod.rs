@@ -404,24 +404,26 @@ mod tests {
 
     #[test]
     fn a_refusal_says_what_can_be_done() {
-        let refused = |code: &str, message: &str| {
+        let refused = |code: &str, reason: Option<ErrorReason>| {
+            let reason =
+                reason.map(|reason| (ErrorReason::MEMBER.to_owned(), reason.as_str().into()));
             let error = ClientError::Exception {
                 code: code.to_owned(),
-                message: message.to_owned(),
+                message: "Any wording.".to_owned(),
                 status: 400,
                 request_id: "r-1".to_owned(),
-                fields: Map::new(),
+                fields: Map::from_iter(reason),
             };
             explained(error, "web").to_string()
         };
-        let scaled = "The service cannot be stopped while it is scaled above 0.";
+        let scaled = Some(ErrorReason::ServiceHasTasks);
         let text = refused("InvalidParameterException", scaled);
         assert!(
             text.ends_with("`quorate service update web --desired-count 0` first, or add --force")
         );
-        let text = refused("ServiceNotActiveException", "Service was not ACTIVE.");
+        let text = refused("ServiceNotActiveException", None);
         assert!(text.ends_with("`quorate service create web` creates it again"));
-        let text = refused("ServiceNotFoundException", "Service not found.");
+        let text = refused("ServiceNotFoundException", None);
         assert!(text.ends_with("`quorate service ls` lists the services"));
     }
 }

@@ -12,6 +12,7 @@
 
 mod blanked;
 mod checkouts;
+mod data_risks;
 mod definition;
 mod describe;
 mod directories;

@@ -1,23 +1,21 @@
 //! Finds the ways in which a submission could hide data, blank a value that is in use, cut off traffic, or replace another application.
 //!
-//! The checks run before the submission is recorded in the project's checkouts.
+//! The checks run before the submission is recorded in the project's checkouts. Those that concern volumes are in `data_risks`.
 
 use std::collections::BTreeSet;
 
 use quorate_aws::exception::Exception;
 use quorate_core::documents::definition::privileges::host_access;
 use quorate_core::state::ServiceStatus;
-use quorate_operations::project::{Action, Directory, Service, Variable};
+use quorate_operations::project::{Action, Service, Variable};
 use quorate_resources::stateful::{RouteCheck, Stateful, split_volume_name};
 use quorate_resources::task_definition::TaskDefinition;
-use quorate_services_base::records::Record;
 
 use super::definition::Wanted;
-use super::directories::unwritten_seed;
 use super::merge::{self, members};
-use super::mounts::{self, Mount, Storage, has_data, volumes_of};
+use super::mounts::{self, has_data, volumes_of};
 use super::pass::Pass;
-use super::row::{Checkout, Project};
+use super::row::Checkout;
 use super::services::{can_become, is_stateful};
 
 /// The image's name without its registry, tag and digest.
@@ -153,222 +151,6 @@ impl Pass<'_> {
             .find(|it| it.origin.is_same_checkout(&self.specification.origin))
     }
 
-    fn hidden_data(&self, definitions: &[TaskDefinition]) -> Vec<String> {
-        let state = self.steps.cx.state;
-        let Project {
-            cluster,
-            mounts: before,
-            ..
-        } = &self.project;
-        let wanted = Vec::from_iter(definitions.iter().flat_map(mounts::of));
-        let containers = BTreeSet::from_iter(definitions.iter().flat_map(mounts::containers));
-        let is_untouched = |old: &Mount| {
-            !containers.contains(old.container.as_str())
-                && self
-                    .specification
-                    .services
-                    .iter()
-                    .flat_map(|it| mounts::containers(&it.definition))
-                    .any(|it| it == old.container)
-        };
-        // Adding `:ro` to a directory that no service has written to loses nothing.
-        let becomes_copy = |old: &Mount| {
-            let new = wanted.iter().find(|it| {
-                (&it.container, &it.path) == (&old.container, &old.path)
-                    && it.storage == Storage::Disposable
-            });
-            let directory = new
-                .and_then(|it| self.specification.directories.get(&it.source))
-                .filter(|it| !it.is_empty);
-            let paths = directory
-                .zip(self.project.volumes.get(&old.source))
-                .map(|(new, old)| [&new.path, &old.source].map(|it| it.trim_start_matches("./")));
-            paths.is_some_and(|[new, old]| new == old)
-                && unwritten_seed(state, cluster, &old.source).is_some()
-        };
-        let recent = self.recent_mounts();
-        let with_data = before
-            .iter()
-            .filter(|it| it.storage == Storage::Outside || has_data(state, cluster, &it.source));
-        with_data
-            .filter(|old| !is_untouched(old) && !becomes_copy(old))
-            .filter_map(|old| {
-                let is_kept = containers.contains(old.container.as_str());
-                // A service that an earlier version removed counts as new when it returns in place of `old`.
-                let known = match !is_kept && recent.contains(old) {
-                    true => &recent,
-                    false => before,
-                };
-                mounts::hidden(old, known, &wanted, is_kept)
-            })
-            .collect()
-    }
-
-    /// The recorded mounts of the containers that the last deployed version had. A failed version counts, because the services that
-    /// it has created or removed stay that way. Versions of `down` are skipped.
-    fn recent_mounts(&self) -> BTreeSet<Mount> {
-        let submitted = self.project.versions[0].number;
-        let is_repeated = self.project.applied.contains(&submitted);
-        let last = self
-            .history
-            .iter()
-            .rfind(|(number, it)| (**number < submitted || is_repeated) && !it.services.is_empty());
-        let services = last.into_iter().flat_map(|(_, it)| &it.services);
-        let containers =
-            BTreeSet::from_iter(services.flat_map(|it| mounts::containers(&it.definition)));
-        let all = self.project.mounts.iter();
-        all.filter(|it| containers.contains(it.container.as_str()))
-            .cloned()
-            .collect()
-    }
-
-    /// Says why a volume that is about to be created would have older data than its service had before.
-    fn older_data(&self, name: &str) -> Option<String> {
-        let state = self.steps.cx.state;
-        if self.project.volumes.get(name).is_some_and(|it| it.had_data) {
-            let former = self
-                .project
-                .former_cluster
-                .as_ref()
-                .filter(|it| has_data(state, it, name));
-            return Some(match former {
-                Some(cluster) => format!(
-                    "volumes.{name}: the volume would be created anew, because its data is in the cluster {cluster}. To use that data, add --cluster {cluster}."
-                ),
-                None => format!(
-                    "volumes.{name}: the volume was released or lost, so it would be created anew. To get its data back, run `quorate volume restore {name}` first."
-                ),
-            });
-        }
-        let origin = &self.specification.origin;
-        let suffix = name
-            .strip_prefix(&self.project.name)
-            .filter(|_| !self.project.volumes.contains_key(name))?;
-        let directory = self.specification.directories.get(name);
-        let fingerprint = directory
-            .filter(|it| !it.is_empty && !it.fingerprint.is_empty())
-            .map(|it| &it.fingerprint);
-        let others = Record::<Project>::list(state, "").map(|it| it.data);
-        others.filter(|it| it.name != self.project.name && super::describe::may_see(self.steps.cx, &it.cluster)).find_map(|other| {
-            let volume = format!("{}{suffix}", other.name);
-            let is_predecessor = |it: &Checkout| {
-                // With another --project-name, Compose gives the same directory new named volumes too.
-                let is_same_place = it.origin.is_same_checkout(origin) && (directory.is_some() || it.origin.directory != origin.directory);
-                is_same_place || other.is_down() && fingerprint.is_some() && it.fingerprints.get(&volume) == fingerprint
-            };
-            let is_unwritten = !other.is_down() && unwritten_seed(state, &other.cluster, &volume).is_some_and(|it| !it.is_empty());
-            (!is_unwritten && other.checkouts.iter().any(is_predecessor) && has_data(state, &other.cluster, &volume)).then(|| {
-                let what = directory.map_or(name, |it| &it.path);
-                let old = &other.written_name;
-                format!("volumes: {what} would not show the data that this directory's services wrote as the project {old}, which stays in the volume {volume}. To go on with that data, add `name: {old}` to the file.")
-            })
-        })
-    }
-
-    /// The local directories with content that is not sent, because their volumes have data of their own. Each comes with its
-    /// volume's name, and with whether an earlier submission had a path for that volume.
-    fn unsent_directories(&self) -> Vec<(String, &Directory, bool)> {
-        let unsent = |name: String| {
-            let directory = self
-                .specification
-                .directories
-                .get(&name)
-                .filter(|it| !it.is_empty && it.image.is_none())?;
-            let checkouts = &self.project.checkouts;
-            let is_known = checkouts
-                .iter()
-                .any(|it| it.permissions.contains_key(&name));
-            let is_same = checkouts
-                .iter()
-                .any(|it| it.fingerprints.get(&name) == Some(&directory.fingerprint));
-            let is_undone = self
-                .project
-                .applied_versions(self.history)
-                .find(|(it, _)| it.number != self.project.versions[0].number)
-                .and_then(|(_, it)| it.directories.get(&name))
-                .is_some_and(|it| it.fingerprint == directory.fingerprint);
-            (!is_same && !is_undone).then_some((name, directory, is_known))
-        };
-        volumes_of(self.selected())
-            .into_keys()
-            .filter_map(unsent)
-            .collect()
-    }
-
-    fn unsent_edits(&self) -> Vec<String> {
-        let volumes = volumes_of(self.selected());
-        let risk = |(name, directory, is_known): (String, &Directory, bool)| match (
-            volumes.get(&name)?.is_directory(),
-            is_known,
-        ) {
-            (true, true) if !directory.fingerprint.is_empty() => Some(format!(
-                "volumes: the path {} has changed on this machine, but is not sent, because that could overwrite what a service wrote to the volume {name}. Copy single files with `quorate cp`. If no service needs to write there, mount the path with :ro.",
-                directory.path
-            )),
-            (false, false) => Some(format!(
-                "volumes: {} is not sent, because the volume {name} already has data. To use that directory, give the volume a new name in the file.",
-                directory.path
-            )),
-            _ => None,
-        };
-        self.unsent_directories()
-            .into_iter()
-            .filter_map(risk)
-            .collect()
-    }
-
-    /// Reports the directories of which the cluster cannot tell whether they were edited.
-    pub(super) fn note_unsent_directories(&mut self) {
-        let unknown = self.unsent_directories().into_iter().filter(|it| !it.2);
-        let notes = Vec::from_iter(unknown.map(|(name, it, _)| {
-            format!(
-                "{} is not sent, because the volume {name} already has data, which may differ.",
-                it.path
-            )
-        }));
-        self.drift.extend(notes);
-    }
-
-    /// Finds the mounted files and read-only directories that have content in the cluster, and none on the submitter's machine.
-    fn emptied_mounts(&self, wanted: &Wanted) -> Vec<String> {
-        let seed =
-            |definition: &TaskDefinition, name: &str| definition.volume(name)?.seed().cloned();
-        let before = mounts::of(&wanted.running);
-        let emptied = |new: Mount| {
-            let directory = self
-                .specification
-                .directories
-                .get(&new.source)
-                .filter(|it| it.is_empty)?;
-            let was_file = wanted
-                .running
-                .container(&new.container)
-                .is_some_and(|container| {
-                    container
-                        .secrets
-                        .iter()
-                        .any(|secret| secret.name == new.path)
-                });
-            let old = before.iter().find(|it| {
-                (&it.container, &it.path) == (&new.container, &new.path)
-                    && it.storage == Storage::Disposable
-            });
-            let old = old.and_then(|it| seed(&wanted.running, &it.source));
-            let was_empty = self
-                .history
-                .values()
-                .flat_map(|it| it.directories.values())
-                .any(|it| it.is_empty && it.image == old);
-            (was_file || old.is_some() && !was_empty && old != seed(&wanted.definition, &new.source)).then(|| {
-                format!("services.{}.volumes: {} is empty or missing on this machine, so the running service would lose the content of {}. Bring those files into this checkout.", new.container, directory.path, new.path)
-            })
-        };
-        mounts::of(&wanted.definition)
-            .into_iter()
-            .filter_map(emptied)
-            .collect()
-    }
-
     /// Finds the variables and files that the last submission had, and this submission lacks.
     fn missing_inputs(&self) -> Vec<String> {
         let Some(last) = self.project.checkouts.first() else {
@@ -377,12 +159,15 @@ impl Pass<'_> {
         let origin = &self.specification.origin;
         let files = missing_files(last, &origin.files);
         let is_same_source = last.origin.is_same_checkout(origin) && files.is_empty();
-        let is_lost =
-            |now: Variable| now == Variable::Blank || now == Variable::Defaulted && !is_same_source;
-        let lost = self.specification.variables.iter().filter(|(name, now)| {
-            last.variables.get(*name) == Some(&Variable::Set) && is_lost(**now)
-        });
-        let mut risks = Vec::from_iter(lost.map(|(name, _)| format!("${name}: the variable had a value in the last `up`, from {}, and has none now. Set the variable, or bring the .env file that has it.", last.origin)));
+        let mut risks = Vec::new();
+        for (name, now) in &self.specification.variables {
+            let was_set = last.variables.get(name) == Some(&Variable::Set);
+            let is_lost =
+                *now == Variable::Blank || (*now == Variable::Defaulted && !is_same_source);
+            if was_set && is_lost {
+                risks.push(format!("${name}: the variable had a value in the last `up`, from {}, and has none now. Set the variable, or bring the .env file that has it.", last.origin));
+            }
+        }
         let files = Vec::from_iter(files.into_iter().filter(|it| *it != ".env"));
         if !files.is_empty() {
             risks.push(format!("{}: read by the last `up`, from {}, and not by this one, so the services would lose those settings. Bring the same files, and name them in the same way. If that is intended, add --accept-risks.", files.join(", "), last.origin));
@@ -450,18 +235,29 @@ impl Pass<'_> {
 
     fn moved_domains(&self) -> Vec<String> {
         let services = &self.specification.services;
-        let moved = self.affected_domains().into_iter().filter_map(|(url, route)| {
-            let new = services.iter().find(|it| it.family != route.family && it.domains.iter().any(|it| it.url == url))?;
-            let old = services.iter().find(|it| it.family == route.family)?;
-            Some(format!("services.{}: {url} would leave {} at once, and not answer until this service is deployed. To shorten that time, first deploy this service with another host name.", new.name, old.name))
-        });
-        moved.collect()
+        let mut risks = Vec::new();
+        for (url, route) in self.affected_domains() {
+            let has_url =
+                |service: &Service| service.domains.iter().any(|domain| domain.url == url);
+            let old = services
+                .iter()
+                .find(|service| service.family == route.family);
+            let new = services
+                .iter()
+                .find(|service| service.family != route.family && has_url(service));
+            if let (Some(old), Some(new)) = (old, new) {
+                risks.push(format!("services.{}: {url} would leave {} at once, and not answer until this service is deployed. To shorten that time, first deploy this service with another host name.", new.name, old.name));
+            }
+        }
+        risks
     }
 
     /// Earlier releases ignored Traefik's labels, so an unchanged file could open a private service to everyone.
     fn newly_public(&self, service: &Service) -> Option<String> {
         let url = &service.domains.first()?.url;
-        (self.project.checkouts.is_empty() && service.ports.iter().all(|it| it.address.is_some())).then(|| format!("services.{}: the service would now be served to everyone at {url}. If that is not intended, remove the host name from the file.", service.name))
+        let is_adopted = self.project.checkouts.is_empty();
+        let was_private = service.ports.iter().all(|port| port.address.is_some());
+        (is_adopted && was_private).then(|| format!("services.{}: the service would now be served to everyone at {url}. If that is not intended, remove the host name from the file.", service.name))
     }
 
     /// Names the services and domains that would be removed, although these files of this checkout did not deploy them.

@@ -7,95 +7,204 @@ use quorate_core::state::PauseStatus;
 use quorate_core::state::{
     Revision, Rollout, RolloutStatus, Service, ServiceDeployment, ServiceStatus, TaskStatus,
 };
-use quorate_core::{ArnScope, State};
-use serde_json::{Map, Value, json};
+use quorate_core::{ArnScope, Millis, State};
+use quorate_resources::without_nulls;
+use serde::Serialize;
+use serde_json::Value;
 
 use super::deployment::{Counts, launched_on};
 use super::raw_object::RawObject;
 use super::service::configuration;
 
+/// The members that a service deployment has in a list and in full.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Common<'a> {
+    service_deployment_arn: String,
+    service_arn: String,
+    cluster_arn: String,
+    status: &'static str,
+    status_reason: Option<&'a str>,
+    created_at: f64,
+    started_at: f64,
+    finished_at: Option<f64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Brief<'a> {
+    #[serde(flatten)]
+    common: Common<'a>,
+    target_service_revision_arn: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Detailed<'a> {
+    #[serde(flatten)]
+    common: Common<'a>,
+    updated_at: f64,
+    stopped_at: Option<f64>,
+    source_service_revisions: Vec<RevisionSummary>,
+    target_service_revision: RevisionSummary,
+    lifecycle_hook_details: Vec<Hook<'a>>,
+    rollback: Option<Rollback<'a>>,
+    deployment_configuration: Option<Value>,
+    deployment_circuit_breaker: Option<Breaker>,
+    alarms: Option<Alarms<'a>>,
+    lifecycle_stage: Option<&'static str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RevisionSummary {
+    arn: String,
+    requested_task_count: u64,
+    running_task_count: u64,
+    pending_task_count: u64,
+    requested_production_traffic_weight: Option<f64>,
+    requested_test_traffic_weight: Option<f64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Rollback<'a> {
+    reason: &'a str,
+    started_at: f64,
+    service_revision_arn: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Breaker {
+    status: &'static str,
+    failure_count: u64,
+    threshold: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Alarms<'a> {
+    status: &'static str,
+    alarm_names: Vec<&'a str>,
+    triggered_alarm_names: Vec<&'a str>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Hook<'a> {
+    hook_id: &'a str,
+    status: &'static str,
+    expires_at: f64,
+    timeout_action: &'static str,
+    target_arn: Option<String>,
+    target_type: Option<&'static str>,
+}
+
+/// The members of a service revision that are not in its document.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct RevisionFacts<'a> {
+    service_revision_arn: String,
+    service_arn: String,
+    cluster_arn: String,
+    task_definition: String,
+    container_images: Vec<ContainerImage<'a>>,
+    guard_duty_enabled: bool,
+    created_at: f64,
+    resolved_configuration: Option<Resolved<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Resolved<'a> {
+    load_balancers: Vec<ResolvedBalancer<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ResolvedBalancer<'a> {
+    target_group_arn: &'a str,
+    production_listener_rule: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ContainerImage<'a> {
+    container_name: &'a str,
+    image: &'a str,
+    image_digest: Option<&'a str>,
+}
+
+fn common<'a>(arn_scope: &ArnScope, one: &'a ServiceDeployment) -> Common<'a> {
+    Common {
+        service_deployment_arn: arn_scope.service_deployment(&one.service, one.id),
+        service_arn: arn_scope.service(&one.service),
+        cluster_arn: arn_scope.cluster(&one.service.cluster),
+        status: one.status.as_str(),
+        status_reason: Some(one.reason.as_str()).filter(|reason| !reason.is_empty()),
+        created_at: one.created_at.as_epoch_seconds(),
+        started_at: one.created_at.as_epoch_seconds(),
+        finished_at: one.finished_at.map(Millis::as_epoch_seconds),
+    }
+}
+
 /// A service deployment in a list.
 pub(crate) fn brief(arn_scope: &ArnScope, one: &ServiceDeployment) -> Value {
-    let mut shown = json!({
-        "serviceDeploymentArn": arn_scope.service_deployment(&one.service, one.id),
-        "serviceArn": arn_scope.service(&one.service),
-        "clusterArn": arn_scope.cluster(&one.service.cluster),
-        "status": one.status.as_str(),
-        "createdAt": one.created_at.as_epoch_seconds(),
-        "startedAt": one.created_at.as_epoch_seconds(),
-        "targetServiceRevisionArn": arn_scope.service_revision(&one.service, one.id),
-    });
-    add_ends(one, &mut shown);
-    shown
+    without_nulls(&Brief {
+        common: common(arn_scope, one),
+        target_service_revision_arn: arn_scope.service_revision(&one.service, one.id),
+    })
 }
 
-fn add_ends(one: &ServiceDeployment, shown: &mut Value) {
-    if !one.reason.is_empty() {
-        shown["statusReason"] = one.reason.clone().into();
-    }
-    if let Some(at) = one.finished_at {
-        shown["finishedAt"] = at.as_epoch_seconds().into();
-    }
-}
-
-/// Renders a service deployment in full.
+/// Renders a service deployment in full. The settings, the breaker, the alarms and the stage are known only while its service exists.
 pub(crate) fn detailed(state: &State, arn_scope: &ArnScope, one: &ServiceDeployment) -> Value {
     let service = state.service(&one.service);
     let summary = |id: DeploymentId| {
         let counts = service.map(|service| Counts::of(state, service, Some(id)));
         let counts = counts.unwrap_or_default();
-        let mut shown = json!({
-            "arn": arn_scope.service_revision(&one.service, id),
-            "requestedTaskCount": counts.wanted,
-            "runningTaskCount": counts.running,
-            "pendingTaskCount": counts.pending,
-        });
-        if let Some((production, test)) =
-            service.and_then(|service| weights(state, service, one, id))
-        {
-            (
-                shown["requestedProductionTrafficWeight"],
-                shown["requestedTestTrafficWeight"],
-            ) = (production.into(), test.into());
+        let (production, test) = service
+            .and_then(|service| weights(state, service, one, id))
+            .unzip();
+        RevisionSummary {
+            arn: arn_scope.service_revision(&one.service, id),
+            requested_task_count: counts.wanted,
+            running_task_count: counts.running,
+            pending_task_count: counts.pending,
+            requested_production_traffic_weight: production,
+            requested_test_traffic_weight: test,
         }
-        shown
     };
-    let sources: Vec<Value> = one.sources.iter().map(|id| summary(*id)).collect();
-    let mut shown = json!({
-        "serviceDeploymentArn": arn_scope.service_deployment(&one.service, one.id),
-        "serviceArn": arn_scope.service(&one.service),
-        "clusterArn": arn_scope.cluster(&one.service.cluster),
-        "status": one.status.as_str(),
-        "createdAt": one.created_at.as_epoch_seconds(),
-        "startedAt": one.created_at.as_epoch_seconds(),
-        "updatedAt": one.updated_at.as_epoch_seconds(),
-        "sourceServiceRevisions": sources,
-        "targetServiceRevision": summary(one.id),
-        "lifecycleHookDetails": hooks(arn_scope, one),
+    let stopped_at = one
+        .finished_at
+        .filter(|_| one.status == RolloutStatus::Stopped);
+    let rollback = one.rollback.as_ref().map(|back| Rollback {
+        reason: &back.reason,
+        started_at: back.started_at.as_epoch_seconds(),
+        service_revision_arn: arn_scope.service_revision(&one.service, back.to),
     });
-    add_ends(one, &mut shown);
-    if one.status == RolloutStatus::Stopped
-        && let Some(at) = one.finished_at
-    {
-        shown["stoppedAt"] = at.as_epoch_seconds().into();
-    }
-    if let Some(back) = &one.rollback {
-        shown["rollback"] = json!({
-            "reason": back.reason,
-            "startedAt": back.started_at.as_epoch_seconds(),
-            "serviceRevisionArn": arn_scope.service_revision(&one.service, back.to),
-        });
-    }
-    if let Some(service) = service {
-        add_settings(state, service, one, &mut shown);
-    }
-    shown
+    let settings = |service: &Service| {
+        without_nulls(&configuration(
+            &RawObject::of(&service.document),
+            &service.spec,
+        ))
+    };
+    without_nulls(&Detailed {
+        common: common(arn_scope, one),
+        updated_at: one.updated_at.as_epoch_seconds(),
+        stopped_at: stopped_at.map(Millis::as_epoch_seconds),
+        source_service_revisions: one.sources.iter().map(|id| summary(*id)).collect(),
+        target_service_revision: summary(one.id),
+        lifecycle_hook_details: hooks(arn_scope, one),
+        rollback,
+        deployment_configuration: service.map(settings),
+        deployment_circuit_breaker: service.map(|service| breaker(service, one)),
+        alarms: service.and_then(|service| alarms(service, one)),
+        lifecycle_stage: service.and_then(|service| stage(state, service, one)),
+    })
 }
 
-/// Adds the members that come from the service: its deployment settings, circuit breaker and lifecycle stage.
-fn add_settings(state: &State, service: &Service, one: &ServiceDeployment, shown: &mut Value) {
-    let document = RawObject::of(&service.document);
-    shown["deploymentConfiguration"] = json!(configuration(&document, &service.spec));
+fn breaker(service: &Service, one: &ServiceDeployment) -> Breaker {
     let listed = service.deployment(one.id);
     let failures = listed.map_or(one.failure_count, |listed| service.failures(listed));
     let breaker = &service.spec.breaker;
@@ -108,50 +217,62 @@ fn add_settings(state: &State, service: &Service, one: &ServiceDeployment, shown
     } else {
         "MONITORING"
     };
-    shown["deploymentCircuitBreaker"] = json!({
-        "status": status,
-        "failureCount": failures.max(one.failure_count),
-        "threshold": breaker.threshold.failures(service.spec.desired_count),
-    });
-    if let Some(alarms) = &service.spec.alarms {
-        let reasons = [
-            Some(&one.reason),
-            one.rollback.as_ref().map(|rollback| &rollback.reason),
-        ];
-        let fired: Vec<_> = alarms
+    Breaker {
+        status,
+        failure_count: failures.max(one.failure_count),
+        threshold: breaker.threshold.failures(service.spec.desired_count),
+    }
+}
+
+fn alarms<'a>(service: &'a Service, one: &ServiceDeployment) -> Option<Alarms<'a>> {
+    let names = Vec::from_iter(
+        service
+            .spec
+            .alarms
+            .as_ref()?
             .names
             .iter()
-            .filter(|name| reasons.contains(&Some(&DeploymentAlarms::failure_reason(name))))
-            .collect();
-        let status = match (fired.is_empty(), one.status.is_final()) {
-            (false, _) => "TRIGGERED",
-            (true, true) => "MONITORING_COMPLETE",
-            (true, false) => "MONITORING",
-        };
-        shown["alarms"] =
-            json!({"status": status, "alarmNames": alarms.names, "triggeredAlarmNames": fired});
+            .map(String::as_str),
+    );
+    let reasons = [
+        Some(&one.reason),
+        one.rollback.as_ref().map(|rollback| &rollback.reason),
+    ];
+    let has_fired = |name: &&str| reasons.contains(&Some(&DeploymentAlarms::failure_reason(name)));
+    let fired = Vec::from_iter(names.iter().copied().filter(has_fired));
+    let status = match (fired.is_empty(), one.status.is_final()) {
+        (false, _) => "TRIGGERED",
+        (true, true) => "MONITORING_COMPLETE",
+        (true, false) => "MONITORING",
+    };
+    Some(Alarms {
+        status,
+        alarm_names: names,
+        triggered_alarm_names: fired,
+    })
+}
+
+/// The lifecycle stage of a deployment that has not ended.
+fn stage(state: &State, service: &Service, one: &ServiceDeployment) -> Option<&'static str> {
+    if service.status != ServiceStatus::Active || one.status.is_final() {
+        return None;
     }
-    let rolls = service.status == ServiceStatus::Active && !one.status.is_final();
-    if rolls {
-        let is_done = listed.is_some_and(|listed| listed.rollout != Rollout::InProgress)
-            || service.completed == Some(one.id);
-        let plan = state
-            .revision(one.id)
-            .and_then(|revision| revision.spec.balancing.shift.as_ref());
-        let step = plan
-            .zip(listed.and_then(|listed| listed.traffic))
-            .and_then(|(plan, traffic)| plan.step(traffic.position));
-        let moves = if is_done {
-            "CLEAN_UP"
-        } else {
-            step.map_or("SCALE_UP", ShiftStep::stage)
-        };
-        let stage = one
-            .waits_at()
-            .filter(|_| !is_done)
-            .map_or(moves, |pause| pause.stage.shown());
-        shown["lifecycleStage"] = stage.into();
+    let listed = service.deployment(one.id);
+    let is_done = listed.is_some_and(|listed| listed.rollout != Rollout::InProgress)
+        || service.completed == Some(one.id);
+    if is_done {
+        return Some("CLEAN_UP");
     }
+    if let Some(pause) = one.waits_at() {
+        return Some(pause.stage.shown());
+    }
+    let plan = state
+        .revision(one.id)
+        .and_then(|revision| revision.spec.balancing.shift.as_ref());
+    let step = plan
+        .zip(listed.and_then(|listed| listed.traffic))
+        .and_then(|(plan, traffic)| plan.step(traffic.position));
+    Some(step.map_or("SCALE_UP", ShiftStep::stage))
 }
 
 /// A revision's percentages of production and test traffic, in a deployment that shifts it.
@@ -182,20 +303,28 @@ fn weights(
 }
 
 /// The lifecycle hooks that the deployment has reached, in order.
-fn hooks(arn_scope: &ArnScope, one: &ServiceDeployment) -> Vec<Value> {
+fn hooks<'a>(arn_scope: &ArnScope, one: &'a ServiceDeployment) -> Vec<Hook<'a>> {
     let shown = one.pauses.iter().map(|pause| {
-        let mut shown = json!({
-            "hookId": pause.id,
-            "status": if pause.runs.is_some() && pause.status == PauseStatus::Awaiting { "IN_PROGRESS" } else { pause.status.as_str() },
-            "expiresAt": pause.expires_at.as_epoch_seconds(),
-            "timeoutAction": if pause.rolls_back { "ROLLBACK" } else { "CONTINUE" },
-        });
-        match pause.task {
-            Some(task) => shown["targetArn"] = arn_scope.task(&one.service.cluster, task).into(),
-            None if pause.runs.is_none() => shown["targetType"] = "PAUSE".into(),
-            None => {}
+        let is_running = pause.runs.is_some() && pause.status == PauseStatus::Awaiting;
+        let is_plain_pause = pause.task.is_none() && pause.runs.is_none();
+        Hook {
+            hook_id: &pause.id,
+            status: if is_running {
+                "IN_PROGRESS"
+            } else {
+                pause.status.as_str()
+            },
+            expires_at: pause.expires_at.as_epoch_seconds(),
+            timeout_action: if pause.rolls_back {
+                "ROLLBACK"
+            } else {
+                "CONTINUE"
+            },
+            target_arn: pause
+                .task
+                .map(|task| arn_scope.task(&one.service.cluster, task)),
+            target_type: is_plain_pause.then_some("PAUSE"),
         }
-        shown
     });
     shown.collect()
 }
@@ -204,26 +333,27 @@ fn hooks(arn_scope: &ArnScope, one: &ServiceDeployment) -> Vec<Value> {
 pub(crate) fn revision(state: &State, arn_scope: &ArnScope, one: &Revision) -> Value {
     let mut shown = one.document.object();
     for member in EMPTY_LISTS {
-        shown.entry(*member).or_insert_with(|| json!([]));
+        shown.entry(*member).or_insert(Value::Array(Vec::new()));
     }
-    let mine = json!({
-        "serviceRevisionArn": arn_scope.service_revision(&one.service, one.id),
-        "serviceArn": arn_scope.service(&one.service),
-        "clusterArn": arn_scope.cluster(&one.service.cluster),
-        "taskDefinition": arn_scope.definition(&one.spec.definition),
-        "containerImages": images(state, one),
-        "guardDutyEnabled": false,
-        "createdAt": one.created_at.as_epoch_seconds(),
+    let routed = one.spec.balancing.targets.iter().filter_map(|target| {
+        Some(ResolvedBalancer {
+            target_group_arn: &target.group,
+            production_listener_rule: &target.route.as_ref()?.production,
+        })
     });
-    if let Value::Object(mine) = mine {
-        shown.extend(mine);
-    }
-    let routed = one.spec.balancing.targets.iter().filter_map(|target| Some(json!({"targetGroupArn": target.group, "productionListenerRule": target.route.as_ref()?.production})));
-    if let Some(balancers) = Some(routed.collect::<Vec<_>>()).filter(|all| !all.is_empty()) {
-        shown.insert(
-            "resolvedConfiguration".into(),
-            json!({"loadBalancers": balancers}),
-        );
+    let load_balancers = Vec::from_iter(routed);
+    let facts = RevisionFacts {
+        service_revision_arn: arn_scope.service_revision(&one.service, one.id),
+        service_arn: arn_scope.service(&one.service),
+        cluster_arn: arn_scope.cluster(&one.service.cluster),
+        task_definition: arn_scope.definition(&one.spec.definition),
+        container_images: images(state, one),
+        guard_duty_enabled: false,
+        created_at: one.created_at.as_epoch_seconds(),
+        resolved_configuration: (!load_balancers.is_empty()).then_some(Resolved { load_balancers }),
+    };
+    if let Value::Object(facts) = without_nulls(&facts) {
+        shown.extend(facts);
     }
     let (member, value) = launched_on(&one.spec);
     shown.insert(member.into(), value);
@@ -234,7 +364,7 @@ pub(crate) fn revision(state: &State, arn_scope: &ArnScope, one: &Revision) -> V
 const EMPTY_LISTS: &[&str] = &["loadBalancers", "serviceRegistries"];
 
 /// The definition's images. If a task of the revision is running, its image digests are included.
-fn images(state: &State, revision: &Revision) -> Vec<Value> {
+fn images<'a>(state: &'a State, revision: &'a Revision) -> Vec<ContainerImage<'a>> {
     let definition = state.definition(&revision.spec.definition);
     let mut tasks = state.tasks_of(&revision.service);
     let task = tasks.find(|task| {
@@ -245,16 +375,15 @@ fn images(state: &State, revision: &Revision) -> Vec<Value> {
     });
     let containers = definition.map(|one| one.spec.containers.as_slice());
     let containers = containers.unwrap_or_default().iter();
-    let image = |container: &quorate_core::documents::ContainerSpec| {
-        let mut shown = Map::new();
-        shown.insert("containerName".into(), container.name.clone().into());
-        shown.insert("image".into(), container.image.clone().into());
+    let images = containers.map(|container| {
         let mut running = task.into_iter().flat_map(|task| &task.containers);
         let seen = running.find(|one| one.name == container.name);
-        if let Some(seen) = seen.filter(|one| !one.image_digest.is_empty()) {
-            shown.insert("imageDigest".into(), seen.image_digest.clone().into());
+        let digest = seen.map(|one| one.image_digest.as_str());
+        ContainerImage {
+            container_name: &container.name,
+            image: &container.image,
+            image_digest: digest.filter(|digest| !digest.is_empty()),
         }
-        Value::Object(shown)
-    };
-    containers.map(image).collect()
+    });
+    images.collect()
 }

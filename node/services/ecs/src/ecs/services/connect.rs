@@ -6,9 +6,11 @@ use quorate_core::documents::{NetworkMode, Protocol};
 use quorate_core::ids::ServiceKey;
 use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
+use quorate_services_base::json::member;
 use quorate_services_network::cloudmap::{find_namespace, is_dns_name};
-use serde_json::{Map, Value, json};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
 
 pub(super) const MEMBER: &str = "serviceConnectConfiguration";
 const ALIASES_MAX: usize = 20;
@@ -16,6 +18,46 @@ const ALIASES_MAX: usize = 20;
 const HTTP_IDLE_S: u64 = 300;
 const TCP_IDLE_S: u64 = 3600;
 const REQUEST_S: u64 = 15;
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Configuration {
+    enabled: bool,
+    namespace: String,
+    services: Vec<ConnectService>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ClusterDefaults {
+    namespace: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ConnectService {
+    port_name: String,
+    discovery_name: String,
+    client_aliases: Vec<ClientAlias>,
+    ingress_port_override: i64,
+    timeout: Timeouts,
+    tls: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ClientAlias {
+    port: i64,
+    dns_name: String,
+    test_traffic_rules: Option<IgnoredAny>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Timeouts {
+    idle_timeout_seconds: Option<i64>,
+    per_request_timeout_seconds: Option<i64>,
+}
 
 fn invalid(message: String) -> Exception {
     Exception::invalid_parameter(message)
@@ -40,30 +82,21 @@ pub(super) fn add(
     of_revision: &Map<String, Value>,
     balancing: &mut Balancing,
 ) -> Result<(), Exception> {
-    let Some(given) = of_revision
-        .get(MEMBER)
-        .filter(|given| given["enabled"] == true)
-    else {
+    let given: Configuration = member(of_revision, MEMBER)?;
+    if !given.enabled {
         return Ok(());
-    };
+    }
     if definition.spec.network_mode == NetworkMode::None {
         return Err(invalid(
             "Service Connect is not supported with networkMode none.".to_owned(),
         ));
     }
-    let cluster = Value::Object(
-        cx.state
-            .cluster(&key.cluster)
-            .map(|one| one.document.object())
-            .unwrap_or_default(),
-    );
-    let namespace = [
-        &given["namespace"],
-        &cluster["serviceConnectDefaults"]["namespace"],
-    ]
-    .map(text)
-    .into_iter()
-    .find(|name| !name.is_empty());
+    let cluster = cx.state.cluster(&key.cluster);
+    let cluster = cluster.map(|one| one.document.object()).unwrap_or_default();
+    let defaults: ClusterDefaults = member(&cluster, "serviceConnectDefaults")?;
+    let namespace = [&given.namespace, &defaults.namespace]
+        .into_iter()
+        .find(|name| !name.is_empty());
     let namespace = namespace.ok_or_else(|| invalid("Service Connect needs a namespace, in the service or in the cluster's serviceConnectDefaults.".to_owned()))?;
     let mut connect = Connect {
         namespace: namespace_name(cx, namespace)?,
@@ -74,10 +107,10 @@ pub(super) fn add(
     {
         return Err(invalid("Service Connect needs the task network, and no instance of this cluster has joined it. Run `quorate network check`.".to_owned()));
     }
-    for service in items(&given["services"]) {
+    for service in &given.services {
         let group = format!(
             "connect/{key}/{}/{}",
-            text(&service["portName"]),
+            service.port_name,
             u8::from(balancing.is_alternate)
         );
         let (target, protocol) = port(definition, service, group)?;
@@ -100,22 +133,15 @@ pub(super) fn add(
 
 fn port(
     definition: &RegisteredDefinition,
-    service: &Value,
+    service: &ConnectService,
     group: String,
 ) -> Result<(TargetSpec, AppProtocol), Exception> {
-    if !service["tls"].is_null()
-        || service["ingressPortOverride"]
-            .as_u64()
-            .is_some_and(|port| port > 0)
-    {
+    if service.tls.is_some() || service.ingress_port_override > 0 {
         return Err(Exception::unsupported(
             "A Service Connect service with tls or ingressPortOverride",
         ));
     }
-    let (name, document) = (
-        text(&service["portName"]),
-        Value::Object(definition.document.object()),
-    );
+    let name = service.port_name.as_str();
     let mut mappings = definition
         .spec
         .containers
@@ -128,13 +154,11 @@ fn port(
             "portName({name}) does not refer to any named TCP PortMapping in the container definitions."
         )));
     };
-    let mut stated = items(&document["containerDefinitions"])
-        .iter()
-        .flat_map(|one| items(&one["portMappings"]));
-    let protocol = match stated
-        .find(|one| one["name"] == name)
-        .map(|one| text(&one["appProtocol"]))
-    {
+    let parsed = definition.parsed();
+    let containers = parsed.container_definitions.iter();
+    let mut stated = containers.flat_map(|one| &one.port_mappings);
+    let stated = stated.find(|one| one.name.as_deref() == Some(name));
+    let protocol = match stated.map(|one| one.app_protocol.as_str()) {
         Some("http") => AppProtocol::Http,
         Some("http2" | "grpc") => AppProtocol::Http2,
         _ => AppProtocol::Tcp,
@@ -153,58 +177,55 @@ fn port(
 }
 
 fn aliases(
-    service: &Value,
+    service: &ConnectService,
     namespace: &str,
     target: &TargetSpec,
     protocol: AppProtocol,
 ) -> Result<Vec<AliasSpec>, Exception> {
-    let discovery = Some(text(&service["discoveryName"]))
-        .filter(|name| !name.is_empty())
-        .unwrap_or(text(&service["portName"]));
-    let seconds = |member: &str, default| {
-        service["timeout"][member]
-            .as_u64()
-            .unwrap_or(default)
-            .try_into()
-            .unwrap_or(u32::MAX)
+    let discovery = match service.discovery_name.as_str() {
+        "" => &service.port_name,
+        name => name,
     };
-    let alias = |given: &Value| {
-        if !given["testTrafficRules"].is_null() {
+    let seconds = |given: Option<i64>, default: u64| {
+        let seconds = given.and_then(|seconds| u64::try_from(seconds).ok());
+        u32::try_from(seconds.unwrap_or(default)).unwrap_or(u32::MAX)
+    };
+    let idle_s = if protocol == AppProtocol::Tcp {
+        TCP_IDLE_S
+    } else {
+        HTTP_IDLE_S
+    };
+    let alias = |given: &ClientAlias| {
+        if given.test_traffic_rules.is_some() {
             return Err(Exception::unsupported("testTrafficRules"));
         }
-        let name = given["dnsName"]
-            .as_str()
-            .filter(|name| !name.is_empty())
-            .map_or_else(|| format!("{discovery}.{namespace}"), str::to_owned)
-            .to_lowercase();
-        let port = given["port"]
-            .as_u64()
-            .and_then(|port| u16::try_from(port).ok())
-            .filter(|port| *port > 0 && is_dns_name(&name));
+        let name = match given.dns_name.as_str() {
+            "" => format!("{discovery}.{namespace}").to_lowercase(),
+            name => name.to_lowercase(),
+        };
+        let port = u16::try_from(given.port).unwrap_or(0);
+        if port == 0 || !is_dns_name(&name) {
+            return Err(invalid(format!(
+                "The client alias {name:?} needs a valid DNS name and a port."
+            )));
+        }
         Ok(AliasSpec {
-            port: port.ok_or_else(|| {
-                invalid(format!(
-                    "The client alias {name:?} needs a valid DNS name and a port."
-                ))
-            })?,
+            port,
             name,
             group: target.group.clone(),
             protocol,
-            idle_timeout_s: seconds(
-                "idleTimeoutSeconds",
-                if protocol == AppProtocol::Tcp {
-                    TCP_IDLE_S
-                } else {
-                    HTTP_IDLE_S
-                },
-            ),
-            request_timeout_s: seconds("perRequestTimeoutSeconds", REQUEST_S),
+            idle_timeout_s: seconds(service.timeout.idle_timeout_seconds, idle_s),
+            request_timeout_s: seconds(service.timeout.per_request_timeout_seconds, REQUEST_S),
         })
     };
-    match items(&service["clientAliases"]) {
-        [] => Ok(vec![alias(&json!({"port": target.container_port}))?]),
-        all => all.iter().map(alias).collect(),
+    if service.client_aliases.is_empty() {
+        let of_port = ClientAlias {
+            port: target.container_port.into(),
+            ..ClientAlias::default()
+        };
+        return Ok(vec![alias(&of_port)?]);
     }
+    service.client_aliases.iter().map(alias).collect()
 }
 
 /// Rejects conflicting aliases. A proxy distinguishes aliases only by virtual address and port.

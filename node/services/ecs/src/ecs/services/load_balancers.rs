@@ -5,19 +5,40 @@ use quorate_core::balancing::rows::transports;
 use quorate_core::balancing::{Balancing, Route, ShiftPlan, TargetSpec};
 use quorate_core::documents::NetworkMode;
 use quorate_core::ids::ServiceKey;
+use quorate_core::network::Registry;
 use quorate_core::state::{RegisteredDefinition, ServiceStatus};
 use quorate_resources::elbv2::{Action, Listener, Rule, TargetGroup, TargetType, forwarded};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::{items, text};
+use quorate_services_base::json::member;
 use quorate_services_base::records::Record;
 use quorate_services_network::cloudmap::find_service;
 use quorate_services_network::elbv2;
+use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::{connect, registries};
 
 pub(super) const MEMBER: &str = "loadBalancers";
 const GROUPS_MAX: usize = 5;
+
+/// An item of `loadBalancers`.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct GivenTarget {
+    load_balancer_name: String,
+    target_group_arn: String,
+    container_name: String,
+    container_port: i64,
+    advanced_configuration: Option<GivenRoute>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct GivenRoute {
+    alternate_target_group_arn: String,
+    production_listener_rule: String,
+    test_listener_rule: String,
+}
 
 fn invalid(message: String) -> Exception {
     Exception::invalid_parameter(message)
@@ -37,7 +58,7 @@ pub(super) fn balancing(
     let blue = service
         .and_then(|one| cx.state.revision(one.completed?))
         .map(|one| &one.spec.balancing);
-    let given = of_revision.get(MEMBER).map(items).unwrap_or_default();
+    let given: Vec<GivenTarget> = member(of_revision, MEMBER)?;
     let has_optional_ports = definition.spec.extensions().optional_ports;
     check_count(given.len(), has_optional_ports)?;
     check_strategy(strategy.as_ref(), of_revision)?;
@@ -53,7 +74,7 @@ pub(super) fn balancing(
         shift,
         ..Balancing::default()
     };
-    for item in given {
+    for item in &given {
         let mut target = target(cx, definition, item)?;
         if let Some(route) = &mut target.route
             && (live_group(cx, blue, &target.group, route) == target.group)
@@ -87,7 +108,7 @@ pub(super) fn balancing(
     connect::add(cx, key, definition, of_revision, &mut balancing)?;
     super::stateful::check_balancing(definition, &balancing)?;
     // A replica with a route check does not drain: it gets traffic until it fails that check.
-    if has_stable_address(cx, of_revision) && definition.route_check().is_none() {
+    if has_stable_address(cx, of_revision)? && definition.route_check().is_none() {
         balancing.targets.push(TargetSpec::of_stable_address());
     }
     Ok(balancing)
@@ -108,28 +129,23 @@ fn check_count(count: usize, has_optional_ports: bool) -> Result<(), Exception> 
 }
 
 /// Whether one of the revision's Cloud Map services has a stable address.
-fn has_stable_address(cx: &Context<'_>, of_revision: &Map<String, Value>) -> bool {
-    let is_stable = |registry: &Value| {
-        find_service(cx, text(&registry["registryArn"]))
-            .is_ok_and(|one| one.data.stable_address.is_some())
-    };
-    of_revision
-        .get(registries::MEMBER)
-        .is_some_and(|all| items(all).iter().any(is_stable))
+fn has_stable_address(
+    cx: &Context<'_>,
+    of_revision: &Map<String, Value>,
+) -> Result<bool, Exception> {
+    let registries: Vec<Registry> = member(of_revision, registries::MEMBER)?;
+    let mut services = registries
+        .iter()
+        .filter_map(|registry| find_service(cx, &registry.registry_arn).ok());
+    Ok(services.any(|service| service.data.stable_address.is_some()))
 }
 
 pub(super) fn check_strategy(
     strategy: Option<&ShiftPlan>,
     of_revision: &Map<String, Value>,
 ) -> Result<(), Exception> {
-    if strategy.is_some()
-        && of_revision
-            .get(MEMBER)
-            .map(items)
-            .unwrap_or_default()
-            .iter()
-            .any(|one| one["advancedConfiguration"].is_null())
-    {
+    let given: Vec<GivenTarget> = member(of_revision, MEMBER)?;
+    if strategy.is_some() && given.iter().any(|one| one.advanced_configuration.is_none()) {
         return Err(invalid("advancedConfiguration field is required for all loadBalancers when using a deployment strategy that shifts traffic.".to_owned()));
     }
     Ok(())
@@ -217,14 +233,15 @@ fn group(
 fn target(
     cx: &Context<'_>,
     definition: &RegisteredDefinition,
-    item: &Value,
+    item: &GivenTarget,
 ) -> Result<TargetSpec, Exception> {
-    if !text(&item["loadBalancerName"]).is_empty() {
+    if !item.load_balancer_name.is_empty() {
         return Err(Exception::unsupported(
             "loadBalancerName (a Classic Load Balancer)",
         ));
     }
-    let (arn, name) = (text(&item["targetGroupArn"]), text(&item["containerName"]));
+    let arn = item.target_group_arn.as_str();
+    let name = item.container_name.as_str();
     let primary = group(cx, definition, arn)?;
     let container = definition
         .spec
@@ -238,15 +255,15 @@ fn target(
     })?;
     let protocols = Vec::from_iter(transports(primary.data.protocol));
     let mapping = container.ports.iter().find(|one| {
-        item["containerPort"] == one.container_port && protocols.contains(&one.protocol)
+        item.container_port == i64::from(one.container_port) && protocols.contains(&one.protocol)
     });
     let mapping = mapping.ok_or_else(|| {
         invalid(format!(
             "The container {name} did not have a container port {} defined.",
-            item["containerPort"]
+            item.container_port
         ))
     })?;
-    let advanced = Some(&item["advancedConfiguration"]).filter(|given| !given.is_null());
+    let advanced = item.advanced_configuration.as_ref();
     let route = advanced
         .map(|given| route(cx, definition, &primary, given))
         .transpose()?;
@@ -269,12 +286,10 @@ fn route(
     cx: &Context<'_>,
     definition: &RegisteredDefinition,
     primary: &Record<TargetGroup>,
-    given: &Value,
+    given: &GivenRoute,
 ) -> Result<Route, Exception> {
-    let (other_group, production) = (
-        text(&given["alternateTargetGroupArn"]),
-        text(&given["productionListenerRule"]),
-    );
+    let other_group = given.alternate_target_group_arn.as_str();
+    let production = given.production_listener_rule.as_str();
     if other_group.is_empty() || production.is_empty() {
         return Err(invalid(
             "advancedConfiguration needs alternateTargetGroupArn and productionListenerRule."
@@ -300,7 +315,7 @@ fn route(
         }
         Ok(resolved)
     };
-    let test = Some(text(&given["testListenerRule"])).filter(|arn| !arn.is_empty());
+    let test = Some(given.test_listener_rule.as_str()).filter(|arn| !arn.is_empty());
     let route = Route {
         other_group: other_group.to_owned(),
         production: resolve(production)?,

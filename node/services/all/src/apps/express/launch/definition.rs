@@ -231,13 +231,10 @@ pub(super) fn pin_image(
 pub(super) fn removed(before: &TaskDefinition, after: &TaskDefinition) -> Vec<String> {
     let old = before.container(CONTAINER).cloned().unwrap_or_default();
     let new = after.container(CONTAINER).cloned().unwrap_or_default();
-    let mut all = lost_settings(&object(&old), &object(&new));
-    all.extend(lost_items(
-        "variable",
-        &old.environment,
-        &new.environment,
-        |variable| &variable.name,
-    ));
+    let mut all = lost_items("variable", &old.environment, &new.environment, |variable| {
+        &variable.name
+    });
+    all.extend(lost_settings(&object(&old), &object(&new)));
     all.extend(lost_items("secret", &old.secrets, &new.secrets, |secret| {
         &secret.name
     }));
