@@ -7,6 +7,7 @@
 pub mod bench;
 pub mod ecs;
 pub mod engine;
+#[cfg(feature = "measurements")]
 mod fleet;
 pub mod harness;
 pub mod hosts;
