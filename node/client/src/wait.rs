@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -80,20 +81,18 @@ impl Client {
                 .await
             {
                 Ok(mut answer) => {
-                    if let Some(impossible) = first_impossible(&answer, wanted) {
+                    let now = Seen::deserialize(&answer).unwrap_or_default();
+                    if let Some(impossible) = first_impossible(&now, wanted) {
                         return Err(impossible);
                     }
-                    let Value::Array(described) = answer["tasks"].take() else {
-                        unreachable!("describe() always gives an array")
-                    };
-                    if described.len() >= tasks.len()
-                        && described
-                            .iter()
-                            .all(|task| task["lastStatus"] == wanted.name())
-                    {
+                    let has_arrived = |task: &SeenTask| task.last_status == wanted.name();
+                    if now.tasks.len() >= tasks.len() && now.tasks.iter().all(has_arrived) {
+                        let Value::Array(described) = answer["tasks"].take() else {
+                            unreachable!("describe() always gives an array")
+                        };
                         return Ok(described);
                     }
-                    seen = summary(&described);
+                    seen = summary(&now.tasks);
                 }
                 Err(error) if error.is_passing() => {}
                 Err(error) => return Err(error.into()),
@@ -110,39 +109,56 @@ impl Client {
     }
 }
 
-/// A missing task, or one that stopped where RUNNING is wanted.
-fn first_impossible(answer: &Value, wanted: TaskStatus) -> Option<WaitError> {
-    let impossible = |task: &Value, why: &Value| WaitError::Impossible {
-        wanted,
-        task: plain(task),
-        why: plain(why),
-    };
-    let failures = answer["failures"].as_array().into_iter().flatten();
-    let missing = failures
-        .map(|failure| impossible(&failure["arn"], &failure["reason"]))
-        .next();
-    missing.or_else(|| {
-        let mut tasks = answer["tasks"].as_array()?.iter();
-        let stopped =
-            tasks.find(|task| wanted == TaskStatus::Running && task["lastStatus"] == "STOPPED")?;
-        Some(impossible(&stopped["taskArn"], &stopped["stoppedReason"]))
-    })
+/// What a wait reads of DescribeTasks.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Seen {
+    tasks: Vec<SeenTask>,
+    failures: Vec<SeenFailure>,
 }
 
-fn summary(tasks: &[Value]) -> String {
-    let one = |task: &Value| {
-        let arn = plain(&task["taskArn"]);
-        format!(
-            "{} {}",
-            arn.rsplit('/').next().unwrap_or_default(),
-            plain(&task["lastStatus"])
-        )
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SeenTask {
+    task_arn: String,
+    last_status: String,
+    stopped_reason: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct SeenFailure {
+    arn: String,
+    reason: String,
+}
+
+/// A missing task, or one that stopped where RUNNING is wanted.
+fn first_impossible(seen: &Seen, wanted: TaskStatus) -> Option<WaitError> {
+    let impossible = |task: &str, why: &str| WaitError::Impossible {
+        wanted,
+        task: task.to_owned(),
+        why: why.to_owned(),
+    };
+    if let Some(failure) = seen.failures.first() {
+        return Some(impossible(&failure.arn, &failure.reason));
+    }
+    if wanted != TaskStatus::Running {
+        return None;
+    }
+    let stopped = seen
+        .tasks
+        .iter()
+        .find(|task| task.last_status == "STOPPED")?;
+    let why = stopped.stopped_reason.as_deref().unwrap_or("unknown");
+    Some(impossible(&stopped.task_arn, why))
+}
+
+fn summary(tasks: &[SeenTask]) -> String {
+    let one = |task: &SeenTask| {
+        let id = task.task_arn.rsplit('/').next().unwrap_or_default();
+        format!("{id} {}", task.last_status)
     };
     tasks.iter().map(one).collect::<Vec<_>>().join(", ")
-}
-
-fn plain(value: &Value) -> String {
-    value.as_str().unwrap_or("unknown").to_owned()
 }
 
 #[cfg(test)]
@@ -151,7 +167,7 @@ mod tests {
 
     #[test]
     fn a_stopped_task_fails_a_wait_for_running_only() {
-        let answer = json!({"tasks": [{"taskArn": "t/1", "lastStatus": "STOPPED", "stoppedReason": "exit 3"}], "failures": []});
+        let answer = Seen::deserialize(json!({"tasks": [{"taskArn": "t/1", "lastStatus": "STOPPED", "stoppedReason": "exit 3"}], "failures": []})).unwrap();
         assert!(first_impossible(&answer, TaskStatus::Stopped).is_none());
         let error = first_impossible(&answer, TaskStatus::Running).map(|error| error.to_string());
         assert_eq!(
@@ -162,7 +178,10 @@ mod tests {
 
     #[test]
     fn a_missing_task_fails_every_wait() {
-        let answer = json!({"tasks": [], "failures": [{"arn": "t/2", "reason": "MISSING"}]});
+        let answer = Seen::deserialize(
+            json!({"tasks": [], "failures": [{"arn": "t/2", "reason": "MISSING"}]}),
+        )
+        .unwrap();
         assert!(first_impossible(&answer, TaskStatus::Stopped).is_some());
         assert!(first_impossible(&answer, TaskStatus::Running).is_some());
     }

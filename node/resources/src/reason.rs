@@ -13,6 +13,8 @@ named_enum! {
         ServiceHasTasks = "ServiceHasTasks",
         /// The network mode `awsvpc` needs a network configuration.
         NetworkMissing = "NetworkMissing",
+        /// The repository of a task's image was deleted. Only agents get this code.
+        RepositoryDeleted = "RepositoryDeleted",
         /// The node is shutting down.
         ShuttingDown = "ShuttingDown",
         /// The cluster has had no leader for a while. The message says what to do.

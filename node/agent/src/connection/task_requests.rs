@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_proto::agent as wire;
 use quorate_proto::agent::request::Kind;
+use quorate_resources::reason::ErrorReason;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{sleep, timeout};
 
@@ -55,6 +56,17 @@ impl NodeClient {
         task: TaskId,
         kind: Kind,
     ) -> Result<BTreeMap<String, String>, String> {
+        self.request_with_reason(task, kind)
+            .await
+            .map_err(|(_, message)| message)
+    }
+
+    /// Like [`Self::request`], with the code that a failed response may have among its values.
+    pub(crate) async fn request_with_reason(
+        &self,
+        task: TaskId,
+        kind: Kind,
+    ) -> Result<BTreeMap<String, String>, (Option<ErrorReason>, String)> {
         loop {
             let (respond, response) = oneshot::channel();
             let request = wire::Request {
@@ -69,7 +81,13 @@ impl NodeClient {
             };
             match timeout(ANSWER_WAIT, exchange).await {
                 Ok(Some(response)) if response.error.is_empty() => return Ok(response.values),
-                Ok(Some(response)) if !response.retry => return Err(response.error),
+                Ok(Some(response)) if !response.retry => {
+                    let code = response.values.get(ErrorReason::MEMBER);
+                    return Err((
+                        code.and_then(|code| ErrorReason::parse(code)),
+                        response.error,
+                    ));
+                }
                 _ => sleep(RETRY_PAUSE).await,
             }
         }

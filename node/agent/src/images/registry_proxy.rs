@@ -23,6 +23,7 @@ use hyper::body::Frame;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_proto::blobs::images_client::ImagesClient;
 use quorate_proto::blobs::{PullRequest, Pulled};
+use quorate_resources::reason::ErrorReason;
 use tokio::net::TcpListener;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinSet;
@@ -78,15 +79,11 @@ impl ImageProxy {
         let nodes = Arc::clone(&self.nodes);
         Box::pin(async move {
             let mut grant = node
-                .request(task, quorate_proto::agent::request::Kind::Image(image))
+                .request_with_reason(task, quorate_proto::agent::request::Kind::Image(image))
                 .await
-                .map_err(|why| {
-                    // A node sends only a text when the seed's whole repository is gone.
-                    if why.ends_with("was deleted") {
-                        crate::runtime::SEED_GONE.to_owned()
-                    } else {
-                        why
-                    }
+                .map_err(|(reason, why)| match reason {
+                    Some(ErrorReason::RepositoryDeleted) => crate::runtime::SEED_GONE.to_owned(),
+                    _ => why,
                 })?;
             let [repository, digest, token] = ["repository", "digest", "token"]
                 .map(|name| grant.remove(name).unwrap_or_default());

@@ -70,6 +70,14 @@ responses! {
         pub tokens: Vec<JoinToken>,
     }
 
+    /// The response of UseJoinToken. It is empty for an agent.
+    pub struct UsedJoinToken {
+        /// The node that the new node replaces.
+        pub replaces: Option<u64>,
+        /// The request id for InviteNode, so that a repeated join gets the same invitation.
+        pub invitation_id: Option<String>,
+    }
+
     /// The response of CreateJoinToken and RevokeJoinToken. Only CreateJoinToken sets `token`.
     pub struct JoinToken {
         pub token_id: String,

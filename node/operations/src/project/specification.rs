@@ -267,11 +267,11 @@ impl std::fmt::Display for Origin {
 /// Reads the services one by one, so that an error names the service.
 fn read_services<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Service>, D::Error> {
     let read = |given: serde_json::Value| {
-        <Service as serde::Deserialize>::deserialize(&given).map_err(|error| {
+        <Service as Deserialize>::deserialize(&given).map_err(|error| {
             let name = given["name"].as_str().unwrap_or_default();
             serde::de::Error::custom(format_args!("services.{name:.255}: {error}"))
         })
     };
-    let all: Vec<serde_json::Value> = serde::Deserialize::deserialize(from)?;
+    let all: Vec<serde_json::Value> = Deserialize::deserialize(from)?;
     all.into_iter().map(read).collect()
 }

@@ -1,9 +1,11 @@
 //! The first start of a cluster that `quorate init` founds: stores its security settings, and makes its first join tokens.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_core::Item;
+use quorate_operations::admin;
 use quorate_raft::Consensus;
 use quorate_services::keychain::{remove_secret, write_secret};
 use quorate_services::security::SecuritySettings;
@@ -51,26 +53,27 @@ async fn attempt(consensus: &Consensus, gateway: &Gateway, data_dir: &Path) -> R
     let network = Fs
         .read(&data_dir.join(MARKER))
         .map_err(|error| error.to_string())?;
-    if let Ok(input) = serde_json::from_slice(&network) {
+    if let Ok(request) = serde_json::from_slice::<admin::ConfigureNetwork>(&network) {
         let configured = gateway
-            .call_internally("node/init", None, "ConfigureNetwork", input, None)
+            .call_internally("node/init", None, &request, None)
             .await;
         configured.map_err(|status| status.message().to_owned())?;
     }
-    let mut tokens = json!({});
+    let mut tokens = BTreeMap::new();
     for (role, uses) in [("node", NODE_USES), ("agent", AGENT_USES)] {
+        let request = admin::CreateJoinToken {
+            role: role.to_owned(),
+            uses: Some(uses),
+            ttl_seconds: Some(TOKEN_TTL_S),
+            ..Default::default()
+        };
         let made = gateway
-            .call_internally(
-                "node/init",
-                None,
-                "CreateJoinToken",
-                json!({"role": role, "uses": uses, "ttlSeconds": TOKEN_TTL_S}),
-                None,
-            )
+            .call_internally("node/init", None, &request, None)
             .await;
-        tokens[role] = made.map_err(|status| status.message().to_owned())?;
+        tokens.insert(role, made.map_err(|status| status.message().to_owned())?);
     }
-    let written = write_secret(&data_dir.join(FIRST_TOKENS), &tokens.to_string());
+    let text = serde_json::to_string(&tokens).map_err(|error| error.to_string())?;
+    let written = write_secret(&data_dir.join(FIRST_TOKENS), &text);
     written
         .and_then(|()| remove_secret(&data_dir.join(MARKER)))
         .map_err(|error| error.to_string())

@@ -9,10 +9,12 @@ use quorate_core::state::{ImagePin, Task};
 use quorate_core::{Command, State};
 use quorate_proto::agent::request::Kind;
 use quorate_proto::agent::{PinImage, Protection, Request, Response};
+use quorate_resources::reason::ErrorReason;
 use quorate_services::ecr::access::PullGrant;
 use quorate_services::ecs::protect_task;
 use quorate_services::records::{Changes, Record};
 use quorate_services::{TaskRoles, resolve_secret};
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -31,6 +33,8 @@ enum Failure {
     /// The same request may succeed later, or at another node.
     Transient(String),
     Permanent(String),
+    /// A permanent failure on which the agent branches.
+    Coded(ErrorReason, String),
 }
 
 /// Answers one request of an agent. An agent can ask only about the live tasks of its own instance, and about the
@@ -45,6 +49,10 @@ pub(super) async fn respond(
         Ok(values) => (values, String::new(), false),
         Err(Failure::Transient(error)) => (BTreeMap::new(), error, true),
         Err(Failure::Permanent(error)) => (BTreeMap::new(), error, false),
+        Err(Failure::Coded(reason, error)) => {
+            let code = (ErrorReason::MEMBER.to_owned(), reason.to_string());
+            (BTreeMap::from([code]), error, false)
+        }
     };
     Response {
         id,
@@ -116,9 +124,7 @@ async fn values(
         Some(Kind::Tags(_)) => ("json", tags(&state, task).to_string()),
         Some(Kind::Protection(wanted)) => (
             "json",
-            protection(dispatcher, &state, task, wanted)
-                .await?
-                .to_string(),
+            json!(protection(dispatcher, &state, task, wanted).await?).to_string(),
         ),
         None => {
             return Err(Failure::Permanent(
@@ -130,7 +136,11 @@ async fn values(
 }
 
 fn permanent(error: quorate_aws::exception::Exception) -> Failure {
-    Failure::Permanent(error.message().to_owned())
+    let message = error.message().to_owned();
+    match error.reason() {
+        Some(reason) => Failure::Coded(reason, message),
+        None => Failure::Permanent(message),
+    }
 }
 
 fn task_roles<'a>(dispatcher: &'a Dispatcher, state: &'a State) -> TaskRoles<'a> {
@@ -223,7 +233,7 @@ async fn pin_image(dispatcher: &Dispatcher, task: &Task, pin: PinImage) -> Resul
     match commit(dispatcher, command).await {
         Ok(()) => Ok(settled().unwrap_or(pin.digest)),
         // Another task has filled the pin first. This node may not have applied that yet.
-        Err(Failure::Permanent(why) | Failure::Transient(why)) => {
+        Err(Failure::Permanent(why) | Failure::Transient(why) | Failure::Coded(_, why)) => {
             settled().ok_or(Failure::Transient(why))
         }
     }
@@ -266,25 +276,52 @@ fn tags(state: &State, task: &Task) -> Value {
     json!({"TaskTags": object(&task.tags), "ContainerInstanceTags": of_instance})
 }
 
+/// The answer of the task protection endpoint, in the form of Amazon's agent.
+#[derive(Serialize)]
+#[serde(rename_all = "lowercase", rename_all_fields = "PascalCase")]
+enum ProtectionAnswer {
+    Protection {
+        task_arn: String,
+        protection_enabled: bool,
+        expiration_date: Option<String>,
+    },
+    Failure {
+        arn: String,
+        reason: String,
+        detail: String,
+    },
+    Error {
+        arn: String,
+        code: String,
+        message: String,
+    },
+}
+
 /// Reads or sets the task's protection, and returns the body that Amazon's agent would answer with.
 async fn protection(
     dispatcher: &Dispatcher,
     state: &State,
     task: &Task,
     wanted: Protection,
-) -> Result<Value, Failure> {
+) -> Result<ProtectionAnswer, Failure> {
     let arn = dispatcher.arn_scope.task(&task.cluster, task.id);
     let enabled = wanted.enabled.unwrap_or(false);
     match protect_task(state, task, enabled, wanted.minutes) {
         Ok(Ok(command)) if wanted.enabled.is_some() => commit(dispatcher, command).await?,
         Ok(Ok(_)) => {}
         Ok(Err((reason, detail))) => {
-            return Ok(json!({"failure": {"Arn": arn, "Reason": reason, "Detail": detail}}));
+            return Ok(ProtectionAnswer::Failure {
+                arn,
+                reason: reason.to_string(),
+                detail: detail.to_string(),
+            });
         }
         Err(error) => {
-            return Ok(
-                json!({"error": {"Arn": arn, "Code": error.kind().name(), "Message": error.message()}}),
-            );
+            return Ok(ProtectionAnswer::Error {
+                arn,
+                code: error.kind().name().to_owned(),
+                message: error.message().to_owned(),
+            });
         }
     }
     let state = dispatcher.consensus.state();
@@ -294,9 +331,11 @@ async fn protection(
         .and_then(|task| task.protected_until)
         .filter(|until| *until > now);
     let expiration = until.map(|until| clock::timestamp(until).to_string());
-    Ok(
-        json!({"protection": {"TaskArn": arn, "ProtectionEnabled": until.is_some(), "ExpirationDate": expiration}}),
-    )
+    Ok(ProtectionAnswer::Protection {
+        task_arn: arn,
+        protection_enabled: until.is_some(),
+        expiration_date: expiration,
+    })
 }
 
 /// Returns when this node has applied the command.

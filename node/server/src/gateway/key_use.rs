@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use quorate_operations::admin;
 use quorate_services::admin::key_times::{KEYS_MAX, is_use_news};
 use serde_json::json;
 use tokio::time::sleep;
@@ -40,15 +41,10 @@ impl Gateway {
             used.retain(|id| is_use_news(&state, id, now));
             drop(state);
             if !used.is_empty() {
-                let input = json!({"accessKeyIds": used});
-                let _ = Box::pin(self.call_internally(
-                    "node/keys",
-                    None,
-                    "RecordAccessKeyUse",
-                    input,
-                    None,
-                ))
-                .await;
+                let request = admin::RecordAccessKeyUse {
+                    access_key_ids: used,
+                };
+                let _ = Box::pin(self.call_internally("node/keys", None, &request, None)).await;
             }
         }
     }

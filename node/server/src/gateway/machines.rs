@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_aws::sigv4::CallContext;
+use quorate_operations::admin;
 use quorate_pki::{JoinToken, PublicKey, Subject};
 use quorate_proto::machine::machines_server::{Machines, MachinesServer};
 use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRequest};
 use quorate_proto::{REMOVED_FROM_CLUSTER, REMOVED_INSTANCE};
 use quorate_services::security::{self, Machine};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -36,19 +38,31 @@ impl Gateway {
     }
 
     /// Calls one of Quorate's own operations with the node's rights, for `caller`. Equal request ids are executed once.
-    pub(crate) async fn call_internally(
+    pub(crate) async fn call_internally<R: quorate_operations::Request>(
         &self,
         caller: &str,
         source_ip: Option<IpAddr>,
-        operation: &str,
-        input: Value,
+        request: &R,
+        request_id: Option<String>,
+    ) -> Result<R::Response, Status> {
+        let output = self
+            .call_as(caller, source_ip, request.to_call(), request_id)
+            .await?;
+        quorate_operations::read(output).map_err(|error| Status::internal(error.to_string()))
+    }
+
+    async fn call_as(
+        &self,
+        caller: &str,
+        source_ip: Option<IpAddr>,
+        call: quorate_operations::Call,
         request_id: Option<String>,
     ) -> Result<Value, Status> {
         let account = self.executor.arn_scope().account.clone();
         let call = Call {
             service: Service::Quorate,
-            operation: operation.to_owned(),
-            body: input.to_string().into(),
+            operation: call.operation.to_owned(),
+            body: call.input.to_string().into(),
             request_id: request_id.unwrap_or_else(|| format!("{:032x}", entropy::number())),
             principal: Principal {
                 arn: format!("arn:aws:iam::{account}:{caller}"),
@@ -64,11 +78,12 @@ impl Gateway {
             deadline: Instant::now() + TIMEOUT,
         };
         let answer = self.call(call).await;
-        let output: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        let message = output["message"].as_str().unwrap_or_default();
-        match (answer.status, output["__type"].as_str()) {
-            (200, _) => Ok(output),
-            (500.., _) | (_, Some("ThrottlingException" | "UnsupportedFeatureException")) => {
+        if answer.status == 200 {
+            return Ok(serde_json::from_slice(&answer.body).unwrap_or_default());
+        }
+        let Refusal { kind, message } = serde_json::from_slice(&answer.body).unwrap_or_default();
+        match (answer.status, kind.as_str()) {
+            (500.., _) | (_, "ThrottlingException" | "UnsupportedFeatureException") => {
                 Err(Status::unavailable(message))
             }
             _ => Err(Status::permission_denied(message)),
@@ -151,10 +166,12 @@ impl MachineService {
         if find().is_none_or(|(is_revoked, machine)| is_revoked || changes_site(&machine))
             && !request.token.is_empty()
         {
-            let more = json!({"instanceId": request.instance_id, "registrationToken": request.registration_token});
-            let used = self
-                .use_token(&fingerprint, &request.token, "agent", more)
-                .await;
+            let of_agent = admin::UseJoinToken {
+                instance_id: request.instance_id.clone(),
+                registration_token: request.registration_token.clone(),
+                ..use_of(&request.token, "agent", &fingerprint)
+            };
+            let used = self.use_token(&of_agent).await;
             match used {
                 Err(status)
                     if status.code() == Code::PermissionDenied
@@ -202,28 +219,20 @@ impl MachineService {
 
     /// Redeems a join token for a node's invitation. The node's id is allocated now, not when the token is created.
     async fn invite(&self, fingerprint: &str, token: &str) -> Result<InviteReply, Status> {
-        let used = self
-            .use_token(fingerprint, token, "node", json!({}))
-            .await?;
-        let (caller, request_id) = (
-            format!("machine/{fingerprint:.16}"),
-            used["invitationId"].as_str().map(str::to_owned),
-        );
+        let used = self.use_token(&use_of(token, "node", fingerprint)).await?;
+        let caller = format!("machine/{fingerprint:.16}");
+        let invite = admin::InviteNode(admin::NodeRequest {
+            replaces: used.replaces,
+            ..Default::default()
+        });
         let invited = self
             .0
-            .call_internally(
-                &caller,
-                self.1,
-                "InviteNode",
-                json!({"replaces": used["replaces"]}),
-                request_id,
-            )
+            .call_internally(&caller, self.1, &invite, used.invitation_id)
             .await?;
-        let text = |member: &str| invited[member].as_str().unwrap_or_default().to_owned();
         Ok(InviteReply {
-            invitation: text("token"),
-            region: text("region"),
-            account: text("account"),
+            invitation: invited.token,
+            region: invited.region,
+            account: invited.account,
             settings: self.0.consensus.backup().about().settings.clone(),
         })
     }
@@ -231,29 +240,17 @@ impl MachineService {
     /// Redeems a join token. A forged token is refused on this node, so that it costs the leader nothing.
     async fn use_token(
         &self,
-        fingerprint: &str,
-        token: &str,
-        role: &str,
-        mut input: Value,
-    ) -> Result<Value, Status> {
-        let (caller, request_id) = (
-            format!("machine/{fingerprint:.16}"),
-            format!("{:032x}", entropy::number()),
-        );
-        let is_authentic = token
+        request: &admin::UseJoinToken,
+    ) -> Result<admin::UsedJoinToken, Status> {
+        let caller = format!("machine/{:.16}", request.key);
+        let request_id = format!("{:032x}", entropy::number());
+        let is_authentic = request
+            .token
             .parse::<JoinToken>()
             .is_ok_and(|token| security::is_authentic(self.0.executor.keychain(), &token));
         let used = if is_authentic {
-            (input["token"], input["role"], input["key"]) =
-                (token.into(), role.into(), fingerprint.into());
             self.0
-                .call_internally(
-                    &caller,
-                    self.1,
-                    "UseJoinToken",
-                    input,
-                    Some(request_id.clone()),
-                )
+                .call_internally(&caller, self.1, request, Some(request_id.clone()))
                 .await
         } else {
             Err(Status::permission_denied(
@@ -275,6 +272,24 @@ impl MachineService {
             });
         }
         used
+    }
+}
+
+/// The body of an error response.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Refusal {
+    #[serde(rename = "__type")]
+    kind: String,
+    message: String,
+}
+
+fn use_of(token: &str, role: &str, fingerprint: &str) -> admin::UseJoinToken {
+    admin::UseJoinToken {
+        token: token.to_owned(),
+        role: role.to_owned(),
+        key: fingerprint.to_owned(),
+        ..Default::default()
     }
 }
 

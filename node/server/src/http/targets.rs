@@ -2,6 +2,8 @@
 //!
 //! Prometheus cannot sign this request, so the route also takes an access key by HTTP basic authentication.
 
+use std::collections::BTreeMap;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -11,19 +13,19 @@ use http::request::Parts;
 use percent_encoding::percent_decode_str;
 use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::canonical_path;
+use quorate_operations::admin;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 pub(super) const OPERATION: &str = "ListEndpoints";
 const PATH: &str = "/http_sd";
-const LABELS: [(&str, &str); 7] = [
-    ("cluster", "clusterName"),
-    ("service", "serviceName"),
-    ("task_id", "taskId"),
-    ("family", "family"),
-    ("revision", "revision"),
-    ("instance_id", "instanceId"),
-    ("zone", "availabilityZone"),
-];
+
+/// An item of Prometheus's HTTP service discovery.
+#[derive(Serialize)]
+struct TargetGroup {
+    targets: [String; 1],
+    labels: BTreeMap<String, String>,
+}
 
 pub(super) fn handles(parts: &Parts) -> bool {
     parts.method == Method::GET && canonical_path(parts.uri.path()) == PATH
@@ -69,36 +71,34 @@ pub(super) fn input(parts: &Parts) -> Result<Value, Exception> {
 
 /// One target group for each TCP port of each endpoint in the output of [`OPERATION`].
 pub(super) fn render(output: &[u8]) -> Bytes {
-    let output: Value = serde_json::from_slice(output).unwrap_or_default();
-    let text = |value: &Value| {
-        value
-            .as_str()
-            .map_or_else(|| value.to_string(), str::to_owned)
-    };
+    let output: admin::EndpointList = serde_json::from_slice(output).unwrap_or_default();
     let mut groups = Vec::new();
-    for endpoint in output["endpoints"].as_array().into_iter().flatten() {
-        for port in endpoint["ports"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter(|port| port["protocol"] == "tcp")
-        {
-            let own = [
-                ("healthy", &endpoint["healthy"]),
-                ("container", &port["containerName"]),
-                ("container_port", &port["containerPort"]),
-                ("port_name", &port["name"]),
-            ];
-            let labels = LABELS
-                .iter()
-                .map(|(label, member)| (*label, &endpoint[member]))
-                .chain(own)
-                .filter(|(_, value)| !value.is_null());
-            let labels: Map<String, Value> = labels
-                .map(|(label, value)| (format!("__meta_quorate_{label}"), text(value).into()))
-                .collect();
-            groups.push(json!({"targets": [format!("{}:{}", text(&endpoint["address"]), port["port"])], "labels": labels}));
+    for endpoint in &output.endpoints {
+        for port in endpoint.ports.iter().filter(|port| port.protocol == "tcp") {
+            groups.push(TargetGroup {
+                targets: [format!("{}:{}", endpoint.address, port.port)],
+                labels: labels(endpoint, port),
+            });
         }
     }
-    Value::Array(groups).to_string().into()
+    quorate_services::json_body(&groups)
+}
+
+fn labels(endpoint: &admin::Endpoint, port: &admin::EndpointPort) -> BTreeMap<String, String> {
+    let all = [
+        ("cluster", Some(endpoint.cluster_name.clone())),
+        ("service", endpoint.service_name.clone()),
+        ("task_id", Some(endpoint.task_id.clone())),
+        ("family", Some(endpoint.family.clone())),
+        ("revision", Some(endpoint.revision.to_string())),
+        ("instance_id", Some(endpoint.instance_id.clone())),
+        ("zone", endpoint.availability_zone.clone()),
+        ("healthy", Some(endpoint.healthy.to_string())),
+        ("container", Some(port.container_name.clone())),
+        ("container_port", Some(port.container_port.to_string())),
+        ("port_name", port.name.clone()),
+    ];
+    all.into_iter()
+        .filter_map(|(label, value)| Some((format!("__meta_quorate_{label}"), value?)))
+        .collect()
 }

@@ -16,6 +16,7 @@ pub mod condition;
 pub mod context;
 pub mod ecs_state;
 pub mod entropy;
+pub mod event;
 pub mod identity;
 pub mod json;
 pub mod keychain;

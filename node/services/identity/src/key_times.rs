@@ -80,16 +80,10 @@ pub fn expire(
     Ok(admin::OneAccessKey { access_key })
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct UseRequest {
-    access_key_ids: BTreeSet<String>,
-}
-
 /// RecordAccessKeyUse, which nodes call. It also removes the rows of deleted keys.
 pub fn record_use(
     cx: &Context<'_>,
-    request: UseRequest,
+    request: admin::RecordAccessKeyUse,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
     if request.access_key_ids.len() > KEYS_MAX {

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 
+use serde::Deserialize;
+
 use crate::network::names::{OVERLAY, VETH_PREFIX};
 use crate::network::netfilter::run;
 
@@ -75,6 +77,21 @@ pub struct Zones {
     pub bridge: Option<String>,
 }
 
+/// A route or a link, as `ip -json` prints it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IpEntry {
+    dev: String,
+    ifname: String,
+    addr_info: Vec<IpAddress>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct IpAddress {
+    local: Option<Ipv4Addr>,
+}
+
 /// Asks firewalld for the zones. Returns `None` if firewalld is not running.
 async fn zones(host: Option<Ipv4Addr>) -> Option<Zones> {
     let default = run("firewall-cmd", &["--get-default-zone"], "")
@@ -86,22 +103,16 @@ async fn zones(host: Option<Ipv4Addr>) -> Option<Zones> {
         .ok()?;
     let ip = async |words: &[&str]| {
         let listing = run("ip", &[&["-json", "-4"], words].concat(), "").await;
-        serde_json::from_str::<Vec<serde_json::Value>>(&listing.unwrap_or_default())
-            .unwrap_or_default()
+        serde_json::from_str::<Vec<IpEntry>>(&listing.unwrap_or_default()).unwrap_or_default()
     };
     let links = match (host, ip(&["route", "show", "default"]).await.first()) {
         (Some(host), _) => ip(&["address", "show", "to", &host.to_string()]).await,
-        (None, Some(route)) => {
-            ip(&["address", "show", route["dev"].as_str().unwrap_or_default()]).await
-        }
+        (None, Some(route)) => ip(&["address", "show", &route.dev]).await,
         (None, None) => Vec::new(),
     };
-    let uplink = links.iter().find_map(|link| {
-        Some((
-            link["ifname"].as_str()?,
-            link["addr_info"][0]["local"].as_str()?.parse().ok()?,
-        ))
-    });
+    let uplink = links
+        .iter()
+        .find_map(|link| Some((link.ifname.as_str(), link.addr_info.first()?.local?)));
     Some(Zones::parse(&active, default.trim(), uplink))
 }
 

@@ -1,6 +1,9 @@
 //! The JSON documents of the metadata endpoint, with the member names of Amazon's agent. Does no I/O.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::runtime::{ContainerDetails, ContainerSpec, ContainerTag};
@@ -43,7 +46,10 @@ impl TaskView {
         };
         let limits = self.spec(&tag.key.container).map(|spec| {
             let (cpu, memory) = (spec.task.cpu_units, spec.task.memory_mib);
-            without_nulls(json!({"CPU": (cpu > 0).then(|| cpu as f64 / 1024.0), "Memory": (memory > 0).then_some(memory)}))
+            quorate_resources::without_nulls(&TaskLimits {
+                cpu: (cpu > 0).then(|| cpu as f64 / 1024.0),
+                memory: (memory > 0).then_some(memory),
+            })
         });
         let text = |get: fn(&AssignedTask) -> &String| {
             self.assigned
@@ -70,7 +76,11 @@ impl TaskView {
 
     pub(super) fn container(&self, seen: &ObservedContainer, details: &ContainerDetails) -> Value {
         let (tag, spec) = (&seen.tag, self.spec(&seen.tag.key.container));
-        let ports = tag.ports.iter().map(|port| json!({"ContainerPort": port.container, "Protocol": port.protocol.as_str(), "HostPort": port.host}));
+        let ports = tag.ports.iter().map(|port| ShownPort {
+            container_port: port.container,
+            protocol: port.protocol.as_str(),
+            host_port: port.host,
+        });
         let known_status = match seen.phase {
             ContainerPhase::Starting | ContainerPhase::Created if details.started_at.is_none() => {
                 "PENDING"
@@ -81,21 +91,15 @@ impl TaskView {
         let log = spec.and_then(|spec| spec.options.log_configuration.as_ref());
         let network = spec.map(|spec| [network(spec.network.as_str(), &details.addresses)]);
         let log_options = log.map(|log| {
-            let mut options = json!(log.options);
-            if log.log_driver == "awslogs"
-                && let Some(options) = options.as_object_mut()
-            {
+            let mut options: BTreeMap<String, String> = log.options.clone();
+            if log.log_driver == "awslogs" {
                 // As Amazon's agent does, the prefix is replaced by the stream's name.
                 let prefix = options.remove("awslogs-stream-prefix");
-                let stream = prefix
-                    .as_ref()
-                    .and_then(Value::as_str)
-                    .map(|it| format!("{it}/{}/{}", tag.key.container, tag.key.task));
-                options.extend(
-                    stream
-                        .or(seen.runtime_id.clone())
-                        .map(|it| ("awslogs-stream".to_owned(), it.into())),
-                );
+                let stream =
+                    prefix.map(|prefix| format!("{prefix}/{}/{}", tag.key.container, tag.key.task));
+                if let Some(stream) = stream.or(seen.runtime_id.clone()) {
+                    options.insert("awslogs-stream".to_owned(), stream);
+                }
             }
             options
         });
@@ -110,11 +114,11 @@ impl TaskView {
             "DesiredStatus": self.desired_status(),
             "KnownStatus": known_status,
             "ExitCode": seen.exit().and_then(|exit| exit.code),
-            "Limits": spec.map(|spec| json!({"CPU": spec.cpu_shares.max(2), "Memory": spec.memory_mib})),
+            "Limits": spec.map(|spec| ContainerLimits { cpu: spec.cpu_shares.max(2), memory: spec.memory_mib }),
             "CreatedAt": details.created_at,
             "StartedAt": details.started_at,
             "Type": "NORMAL",
-            "Health": seen.health.as_ref().map(|health| json!({"status": health.status.as_str(), "output": health.output})),
+            "Health": seen.health.as_ref().map(|health| ShownHealth { status: health.status.as_str(), output: &health.output }),
             "LogDriver": log.map(|log| &log.log_driver),
             "LogOptions": log_options,
             "ContainerARN": spec.map(|spec| &spec.arn),
@@ -123,8 +127,50 @@ impl TaskView {
     }
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct TaskLimits {
+    #[serde(rename = "CPU")]
+    cpu: Option<f64>,
+    memory: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ContainerLimits {
+    #[serde(rename = "CPU")]
+    cpu: u64,
+    memory: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownPort {
+    container_port: u16,
+    protocol: &'static str,
+    host_port: u16,
+}
+
+#[derive(Serialize)]
+struct ShownHealth<'a> {
+    status: &'static str,
+    output: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct ShownNetwork<'a> {
+    network_mode: &'a str,
+    #[serde(rename = "IPv4Addresses")]
+    addresses: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attachment_index: Option<u8>,
+    #[serde(rename = "MACAddress", skip_serializing_if = "Option::is_none")]
+    mac: Option<String>,
+}
+
 /// An item of `Networks`. A task with an address of its own also has the members of its network interface.
-fn network(mode: &str, addresses: &[String]) -> Value {
+fn network<'a>(mode: &'a str, addresses: &'a [String]) -> ShownNetwork<'a> {
     let own = addresses
         .first()
         .filter(|_| mode == "awsvpc")
@@ -134,9 +180,12 @@ fn network(mode: &str, addresses: &[String]) -> Value {
             .iter()
             .fold("02:51".to_owned(), |mac, byte| format!("{mac}:{byte:02x}"))
     });
-    without_nulls(
-        json!({"NetworkMode": mode, "IPv4Addresses": addresses, "AttachmentIndex": own.map(|_| 0), "MACAddress": mac}),
-    )
+    ShownNetwork {
+        network_mode: mode,
+        addresses,
+        attachment_index: own.map(|_| 0),
+        mac,
+    }
 }
 
 fn without_nulls(mut object: Value) -> Value {

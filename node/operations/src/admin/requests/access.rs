@@ -7,7 +7,7 @@ use crate::Empty;
 use crate::admin::{
     AccessKeyList, AccessVerdict, AuditPage, ConsoleLink, CreatedUser, DistributedKey,
     IdentityProviderList, JoinToken, JoinTokenList, OneAccessKey, QuotaList, Security,
-    SecurityRevision, TaskAccess,
+    SecurityRevision, TaskAccess, UsedJoinToken,
 };
 
 requests! {
@@ -52,6 +52,25 @@ requests! {
         uses: Option<u32>,
         ingress: Option<bool>,
         site: Option<String>,
+    }
+
+    /// Only nodes call this, for a machine that presents a token.
+    struct UseJoinToken => UsedJoinToken {
+        token: String,
+        /// What the machine wants to become: `node` or `agent`.
+        role: String,
+        /// The fingerprint of its key.
+        key: String,
+    } optional {
+        /// An agent that has run without a token proves its identity with this field and the next.
+        instance_id: String,
+        registration_token: String,
+    }
+
+    /// Only nodes call this.
+    #[serde(deny_unknown_fields)]
+    struct RecordAccessKeyUse => Empty {
+        access_key_ids: std::collections::BTreeSet<String>,
     }
 
     struct RevokeJoinToken => JoinToken {

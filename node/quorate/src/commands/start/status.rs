@@ -1,6 +1,7 @@
 //! `quorate status`: what needs attention, then nodes and clusters.
 
 use quorate_operations::admin;
+use serde::Serialize;
 use serde_json::json;
 
 use crate::commands::ClientArgs;
@@ -13,6 +14,16 @@ use crate::response::Requests;
 
 /// The most attention items that the table shows. JSON output has more.
 const ITEMS_SHOWN: usize = 50;
+
+/// What `--output json` prints.
+#[derive(Serialize)]
+struct Report<'a, C, S, A> {
+    #[serde(flatten)]
+    nodes: &'a serde_json::Value,
+    clusters: C,
+    security: Option<S>,
+    attention: Option<A>,
+}
 
 /// Prints the status. Any reachable node can list the nodes, but listing clusters needs a leader.
 pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Failure> {
@@ -58,12 +69,12 @@ pub(crate) async fn run(client_args: &ClientArgs, check: bool) -> Result<(), Fai
         node::nodes_table(&nodes),
         cluster::clusters_table(&clusters)
     );
-    let mut report = nodes.json;
-    (report["clusters"], report["security"], report["attention"]) = (
-        json!(clusters),
-        json!(security),
-        json!(attention.as_ref().ok()),
-    );
+    let report = Report {
+        nodes: &nodes.json,
+        clusters,
+        security,
+        attention: attention.as_ref().ok(),
+    };
     show_text(client_args.output, &report, &text)?;
     if !check {
         return Ok(());

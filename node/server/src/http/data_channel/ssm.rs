@@ -11,7 +11,10 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use futures::StreamExt as _;
 use quorate_proto::monitoring::TerminalSize;
 use quorate_proto::monitoring::session_frame::Body;
+use quorate_resources::without_nulls;
 use quorate_services::ecs::execute::Grant;
+use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep_until};
@@ -44,6 +47,32 @@ const SIZE_WAIT: Duration = Duration::from_secs(2);
 const SIZE_DEFAULT: Size = Size { cols: 80, rows: 24 };
 /// The idle timeout of a session, as in ECS.
 const IDLE_LIMIT: Duration = Duration::from_secs(20 * 60);
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Acknowledgement<'a> {
+    #[serde(rename = "AcknowledgedMessageType")]
+    kind: &'a str,
+    #[serde(rename = "AcknowledgedMessageId")]
+    id: String,
+    acknowledged_message_sequence_number: u64,
+    is_sequential_message: bool,
+}
+
+#[derive(Deserialize)]
+struct Acknowledged {
+    #[serde(rename = "AcknowledgedMessageSequenceNumber")]
+    seq: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Closed<'a> {
+    message_type: &'static str,
+    schema_version: u8,
+    session_id: &'a str,
+    output: String,
+}
 
 #[derive(Debug, PartialEq, Eq)]
 struct Frame {
@@ -104,9 +133,11 @@ impl Frame {
     }
 
     fn acknowledgement(&self) -> Self {
-        let content = json!({
-            "AcknowledgedMessageType": self.kind, "AcknowledgedMessageId": uuid::Uuid::from_u128(self.id.rotate_left(64)).to_string(),
-            "AcknowledgedMessageSequenceNumber": self.seq, "IsSequentialMessage": true,
+        let content = without_nulls(&Acknowledgement {
+            kind: &self.kind,
+            id: uuid::Uuid::from_u128(self.id.rotate_left(64)).to_string(),
+            acknowledged_message_sequence_number: self.seq,
+            is_sequential_message: true,
         });
         Self::new(ACKNOWLEDGE, 0, 0, content.to_string().into())
     }
@@ -165,7 +196,7 @@ impl Channel {
             Event::Received(other) => return other.map(drop),
         };
         if frame.kind == ACKNOWLEDGE {
-            let seq = serde_json::from_slice::<Value>(&frame.payload).ok()?["AcknowledgedMessageSequenceNumber"].as_u64()?;
+            let Acknowledged { seq } = serde_json::from_slice(&frame.payload).ok()?;
             if self.unacknowledged.remove(&seq).is_some() {
                 (self.waiting_since, self.resent_at) = (Instant::now(), Instant::now());
             }
@@ -291,7 +322,12 @@ pub(super) async fn serve(socket: Socket, monitor: &Arc<Monitor>, allowed: Resul
         Err(why) => ("", Some((*why).to_owned())),
     };
     let Some(end) = end else { return };
-    let closed = json!({"MessageType": "channel_closed", "SchemaVersion": 1, "SessionId": id, "Output": end});
+    let closed = without_nulls(&Closed {
+        message_type: "channel_closed",
+        schema_version: 1,
+        session_id: id,
+        output: end,
+    });
     if send(
         &mut channel.socket,
         Frame::new("channel_closed", 0, 0, closed.to_string().into()).encode(),

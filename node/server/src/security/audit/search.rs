@@ -6,10 +6,29 @@ use std::path::Path;
 use jiff::Timestamp;
 use quorate_core::ids::NodeId;
 use quorate_proto::monitoring::AuditQuery;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{FILES, Stream};
 use crate::files::{Files as _, Fs};
+
+/// An audit line, with the members that a search reads.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct FoundLine {
+    time: String,
+    decision: String,
+    action: String,
+    principal: Option<String>,
+    access_key_id: Option<String>,
+    #[serde(default)]
+    resources: Vec<String>,
+    /// The node that has the line. It is not in the file.
+    #[serde(default)]
+    node: u64,
+    #[serde(flatten)]
+    others: serde_json::Map<String, Value>,
+}
 
 /// The newest lines that match, the newest first. The query's action is in lower case.
 pub(crate) fn search(
@@ -55,12 +74,14 @@ pub(crate) fn search(
             found.extend(lines.filter(|line| matches(line, query)).take(limit));
         }
     }
-    found.sort_by(|one: &Value, other| other["time"].as_str().cmp(&one["time"].as_str()));
-    let with_node = |mut line: Value| {
-        line["node"] = node.0.into();
-        line.to_string()
+    found.sort_by(|one: &FoundLine, other| other.time.cmp(&one.time));
+    let with_node = |line| {
+        Ok(serde_json::to_string(&FoundLine {
+            node: node.0,
+            ..line
+        })?)
     };
-    Ok(found.into_iter().take(limit).map(with_node).collect())
+    found.into_iter().take(limit).map(with_node).collect()
 }
 
 /// Every line begins with its time.
@@ -74,17 +95,18 @@ fn time_of(line: &str) -> Option<u64> {
     )
 }
 
-fn matches(line: &Value, query: &AuditQuery) -> bool {
-    let has = |value: &Value, part: &str| value.as_str().unwrap_or_default().contains(part);
-    let action = line["action"]
-        .as_str()
-        .unwrap_or_default()
-        .to_ascii_lowercase();
-    let mut resources = line["resources"].as_array().into_iter().flatten();
-    (has(&line["principal"], &query.principal) || has(&line["accessKeyId"], &query.principal))
-        && action.contains(&query.action)
-        && has(&line["decision"], &query.decision)
-        && (query.resource.is_empty() || resources.any(|resource| has(resource, &query.resource)))
+fn matches(line: &FoundLine, query: &AuditQuery) -> bool {
+    let names =
+        [&line.principal, &line.access_key_id].map(|name| name.as_deref().unwrap_or_default());
+    let has_resource = query.resource.is_empty()
+        || line
+            .resources
+            .iter()
+            .any(|resource| resource.contains(&query.resource));
+    names.iter().any(|name| name.contains(&query.principal))
+        && line.action.to_ascii_lowercase().contains(&query.action)
+        && line.decision.contains(&query.decision)
+        && has_resource
 }
 
 #[cfg(test)]

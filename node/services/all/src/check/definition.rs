@@ -15,15 +15,13 @@ const REGISTER: &str = "RegisterTaskDefinition";
 #[must_use]
 pub fn definition(document: Map<String, Value>) -> Report {
     let document = Value::Object(document);
+    let family = text(&document["family"]);
     let mut report = Report::new(
-        &format!("task definition {}", text(&document["family"])),
+        &format!("task definition {family}"),
         SupportLevel::Works,
         "",
     );
-    if text(&document["family"])
-        .parse::<quorate_core::ids::Family>()
-        .is_err()
-    {
+    if family.parse::<quorate_core::ids::Family>().is_err() {
         report.add(
             "family",
             SupportLevel::Refused,

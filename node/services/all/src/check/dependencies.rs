@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_services_base::json::{items, text};
+use serde::Deserialize;
 use serde_json::Value;
 
 /// The dependencies of one resource block.
@@ -14,13 +15,45 @@ pub(super) struct Dependencies {
     pub(super) local: Option<String>,
 }
 
+/// A module of a plan's configuration.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ModuleBody {
+    resources: Vec<ResourceBlock>,
+    module_calls: BTreeMap<String, ModuleCall>,
+    outputs: BTreeMap<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ModuleCall {
+    module: ModuleBody,
+    expressions: Value,
+    depends_on: Value,
+    count_expression: Value,
+    for_each_expression: Value,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ResourceBlock {
+    pub(super) address: String,
+    pub(super) mode: String,
+    pub(super) r#type: String,
+    pub(super) provider_config_key: String,
+    pub(super) expressions: Value,
+    pub(super) depends_on: Value,
+    pub(super) count_expression: Value,
+    pub(super) for_each_expression: Value,
+}
+
 /// The modules of a plan's configuration, by the prefix of their addresses, such as `module.network.`.
 pub(super) struct Modules<'a>(BTreeMap<String, Module<'a>>);
 
 struct Module<'a> {
-    body: &'a Value,
+    body: &'a ModuleBody,
     /// The parent's prefix, and the parent's `module` block.
-    call: Option<(String, &'a Value)>,
+    call: Option<(String, &'a ModuleCall)>,
 }
 
 /// Every reference at any depth of an expression or a block.
@@ -38,7 +71,7 @@ fn references<'a>(value: &'a Value, found: &mut Vec<&'a str>) {
 }
 
 impl<'a> Modules<'a> {
-    pub(super) fn of(root: &'a Value) -> Self {
+    pub(super) fn of(root: &'a ModuleBody) -> Self {
         let mut all = BTreeMap::new();
         let mut todo = vec![(
             String::new(),
@@ -48,15 +81,11 @@ impl<'a> Modules<'a> {
             },
         )];
         while let Some((prefix, module)) = todo.pop() {
-            for (name, call) in module.body["module_calls"]
-                .as_object()
-                .into_iter()
-                .flatten()
-            {
+            for (name, call) in &module.body.module_calls {
                 todo.push((
                     format!("{prefix}module.{name}."),
                     Module {
-                        body: &call["module"],
+                        body: &call.module,
                         call: Some((prefix.clone(), call)),
                     },
                 ));
@@ -67,34 +96,36 @@ impl<'a> Modules<'a> {
     }
 
     /// Each resource block with its address and its module's prefix.
-    pub(super) fn blocks(&self) -> impl Iterator<Item = (String, &str, &'a Value)> {
+    pub(super) fn blocks(&self) -> impl Iterator<Item = (String, &str, &'a ResourceBlock)> {
         self.0.iter().flat_map(|(prefix, module)| {
-            items(&module.body["resources"]).iter().map(move |it| {
-                (
-                    format!("{prefix}{}", text(&it["address"])),
-                    prefix.as_str(),
-                    it,
-                )
-            })
+            module
+                .body
+                .resources
+                .iter()
+                .map(move |it| (format!("{prefix}{}", it.address), prefix.as_str(), it))
         })
     }
 
     /// The dependencies of a block, which include those of the `module` blocks around it.
-    pub(super) fn of_block(&self, prefix: &str, block: &'a Value) -> Dependencies {
+    pub(super) fn of_block(&self, prefix: &str, block: &'a ResourceBlock) -> Dependencies {
         let mut roots = Vec::from(
             [
-                "expressions",
-                "depends_on",
-                "count_expression",
-                "for_each_expression",
+                &block.expressions,
+                &block.depends_on,
+                &block.count_expression,
+                &block.for_each_expression,
             ]
-            .map(|it| (prefix.to_owned(), &block[it])),
+            .map(|root| (prefix.to_owned(), root)),
         );
         let mut inner = prefix;
         while let Some((parent, call)) = self.0.get(inner).and_then(|it| it.call.as_ref()) {
             roots.extend(
-                ["depends_on", "count_expression", "for_each_expression"]
-                    .map(|it| (parent.clone(), &call[it])),
+                [
+                    &call.depends_on,
+                    &call.count_expression,
+                    &call.for_each_expression,
+                ]
+                .map(|root| (parent.clone(), root)),
             );
             inner = parent;
         }
@@ -123,7 +154,7 @@ impl<'a> Modules<'a> {
                     ["var", name, ..] => {
                         let call = self.0.get(&prefix).and_then(|it| it.call.as_ref());
                         todo.extend(
-                            call.map(|(parent, call)| (parent.clone(), &call["expressions"][name])),
+                            call.map(|(parent, call)| (parent.clone(), &call.expressions[name])),
                         );
                     }
                     ["module", name, output, ..] => {
@@ -131,7 +162,7 @@ impl<'a> Modules<'a> {
                         todo.extend(
                             self.0
                                 .get(&child)
-                                .map(|it| (child, &it.body["outputs"][output])),
+                                .and_then(|module| Some((child, module.body.outputs.get(output)?))),
                         );
                     }
                     ["module", name] => {

@@ -12,7 +12,7 @@ use quorate_services_base::operation::Operation;
 use quorate_services_base::records::Record;
 use quorate_services_identity::ssm;
 use quorate_services_monitoring::cloudwatch;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::definition::definition;
@@ -221,21 +221,53 @@ fn add_by_content(report: &mut Report, kind: &str, resource: &Resource<'_>) {
         }
     }
     match kind {
-"ecs_task_definition" => definition::add_of_terraform(report, values),
-"data.ssm_parameter" if text(&values["name"]).starts_with("/aws/service/") && ssm::public::value(text(&values["name"])).is_none() => report.add("name", SupportLevel::Refused, "The only public parameters are those of Fluent Bit and of the ECS-optimized image."),
-"cloudwatch_metric_alarm" => {
-            let id = cloudwatch::metric::MetricId::new(text(&values["namespace"]), text(&values["metric_name"]), &[]);
-            if resource.sets("extended_statistic", false) && !id.has_percentiles() {
-                report.add("extended_statistic", SupportLevel::Refused, format!("{} has no percentiles. Use Maximum or Average.", id.name()));
-            }
-            for why in resource.texts("metric_query.expression").iter().filter_map(|it| cloudwatch::math::Plan::check_expression(it).err()) {
-                report.add("metric_query.expression", SupportLevel::Refused, why.message().replace(" 'expression'", ""));
+        "ecs_task_definition" => definition::add_of_terraform(report, values),
+        "data.ssm_parameter" => add_of_parameter(report, text(&values["name"])),
+        "cloudwatch_metric_alarm" => add_of_alarm(report, resource),
+        _ => {}
+    }
 }
-if let Some(name) = values["metric_name"].as_str() && !cloudwatch::is_published(text(&values["namespace"]), name) {
-(report.verdict, report.note) = (report.verdict.max(SupportLevel::NoEffect), format!("Nothing here publishes {name} in {}, so the alarm gets no data.", text(&values["namespace"])));
+
+fn add_of_parameter(report: &mut Report, name: &str) {
+    if name.starts_with("/aws/service/") && ssm::public::value(name).is_none() {
+        let note =
+            "The only public parameters are those of Fluent Bit and of the ECS-optimized image.";
+        report.add("name", SupportLevel::Refused, note);
+    }
 }
-if let (Some(period @ 1..), Some(periods)) = (values["period"].as_i64(), values["evaluation_periods"].as_i64()) && let Err(why) = cloudwatch::alarms::check_window(period, periods) { report.add("period", SupportLevel::Refused, why.message()); }
+
+/// The arguments of `aws_cloudwatch_metric_alarm` that are checked.
+#[derive(Default, Deserialize)]
+struct Alarm {
+    namespace: Option<String>,
+    metric_name: Option<String>,
+    period: Option<i64>,
+    evaluation_periods: Option<i64>,
 }
-_ => {}
-}
+
+fn add_of_alarm(report: &mut Report, resource: &Resource<'_>) {
+    let alarm = Alarm::deserialize(resource.values).unwrap_or_default();
+    let namespace = alarm.namespace.unwrap_or_default();
+    let name = alarm.metric_name.as_deref();
+    let id = cloudwatch::metric::MetricId::new(&namespace, name.unwrap_or_default(), &[]);
+    if resource.sets("extended_statistic", false) && !id.has_percentiles() {
+        let note = format!("{} has no percentiles. Use Maximum or Average.", id.name());
+        report.add("extended_statistic", SupportLevel::Refused, note);
+    }
+    for expression in resource.texts("metric_query.expression") {
+        if let Err(why) = cloudwatch::math::Plan::check_expression(&expression) {
+            let note = why.message().replace(" 'expression'", "");
+            report.add("metric_query.expression", SupportLevel::Refused, note);
+        }
+    }
+    if let Some(name) = name.filter(|name| !cloudwatch::is_published(&namespace, name)) {
+        report.verdict = report.verdict.max(SupportLevel::NoEffect);
+        report.note =
+            format!("Nothing here publishes {name} in {namespace}, so the alarm gets no data.");
+    }
+    if let (Some(period @ 1..), Some(periods)) = (alarm.period, alarm.evaluation_periods)
+        && let Err(why) = cloudwatch::alarms::check_window(period, periods)
+    {
+        report.add("period", SupportLevel::Refused, why.message());
+    }
 }

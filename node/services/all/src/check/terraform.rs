@@ -8,9 +8,9 @@ use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::dependencies::{Dependencies, Modules};
+use super::dependencies::{Dependencies, ModuleBody, Modules};
 
-/// A plan, a shown state or a state file. The arguments of resources and the expressions of the configuration have no fixed shape.
+/// A plan, a shown state or a state file. The arguments of resources and their expressions have no fixed shape.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Document {
@@ -19,11 +19,36 @@ pub(super) struct Document {
     prior_state: Option<ShownState>,
     values: Option<Values>,
     resource_changes: Option<Vec<Block>>,
-    configuration: Value,
+    configuration: Configuration,
     /// The version of a state file's format.
     version: Value,
     /// The resources of a state file.
     resources: Option<Vec<Block>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Configuration {
+    root_module: ModuleBody,
+    provider_config: BTreeMap<String, Provider>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Provider {
+    expressions: ProviderExpressions,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ProviderExpressions {
+    region: Constant,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Constant {
+    constant_value: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -265,10 +290,10 @@ fn add_module<'a>(module: &'a ModuleValues, all: &mut BTreeMap<&'a str, Resource
 }
 
 fn add_configuration<'a: 'b, 'b>(
-    configuration: &'a Value,
+    configuration: &'a Configuration,
     resources: impl Iterator<Item = &'b mut Resource<'a>>,
 ) {
-    let modules = Modules::of(&configuration["root_module"]);
+    let modules = Modules::of(&configuration.root_module);
     let blocks = BTreeMap::from_iter(
         modules
             .blocks()
@@ -278,17 +303,19 @@ fn add_configuration<'a: 'b, 'b>(
         let Some((block, dependencies)) = blocks.get(&without_indexes(&resource.address)) else {
             continue;
         };
-        text(&block["provider_config_key"]).clone_into(&mut resource.provider);
-        resource.expressions = &block["expressions"];
+        resource.provider.clone_from(&block.provider_config_key);
+        resource.expressions = &block.expressions;
         resource.dependencies = dependencies.clone();
         // Before version 6 of the provider, only the provider has a region.
         let is_global = ["aws_iam_", "aws_route53_"]
             .iter()
-            .any(|it| text(&block["type"]).starts_with(it));
-        if resource.region.is_empty() && !is_global && block["mode"] != "data" {
-            resource.region = text(
-                &configuration["provider_config"][&resource.provider]["expressions"]["region"]["constant_value"],
-            );
+            .any(|it| block.r#type.starts_with(it));
+        if resource.region.is_empty()
+            && !is_global
+            && block.mode != "data"
+            && let Some(provider) = configuration.provider_config.get(&resource.provider)
+        {
+            resource.region = text(&provider.expressions.region.constant_value);
         }
     }
 }

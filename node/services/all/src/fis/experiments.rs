@@ -7,12 +7,14 @@ use quorate_aws::paging::Paging;
 use quorate_core::Millis;
 use quorate_operations::admin;
 use quorate_operations::admin::DescribeExperiments;
+use quorate_resources::without_nulls;
 use quorate_services_base::context::Context;
 use quorate_services_base::json::name;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{error, validation};
 use quorate_services_ecs::ecs::clusters;
 use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::actions::{self, Effect};
@@ -231,40 +233,92 @@ pub(super) fn stop(
     Ok(response(cx, &record))
 }
 
-fn state(progress: &Progress) -> Value {
-    json!({"status": progress.status, "reason": Some(&progress.reason).filter(|it| !it.is_empty())})
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownState<'a> {
+    status: ExperimentStatus,
+    reason: Option<&'a str>,
 }
 
-fn with_times(progress: &Progress) -> Value {
-    json!({"state": state(progress), "startTime": progress.started_at.map(Millis::as_epoch_seconds), "endTime": progress.ended_at().map(Millis::as_epoch_seconds)})
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownProgress<'a> {
+    state: ShownState<'a>,
+    start_time: Option<f64>,
+    end_time: Option<f64>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Summary<'a> {
+    experiment_template_id: &'a str,
+    creation_time: f64,
+    state: ShownState<'a>,
+    experiment_options: ShownOptions,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ShownOptions {
+    #[serde(flatten)]
+    of_template: Value,
+    actions_mode: &'static str,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Details<'a> {
+    #[serde(flatten)]
+    progress: ShownProgress<'a>,
+    actions: BTreeMap<&'a String, ShownProgress<'a>>,
+}
+
+fn state(progress: &Progress) -> ShownState<'_> {
+    ShownState {
+        status: progress.status,
+        reason: Some(progress.reason.as_str()).filter(|reason| !reason.is_empty()),
+    }
+}
+
+fn with_times(progress: &Progress) -> ShownProgress<'_> {
+    ShownProgress {
+        state: state(progress),
+        start_time: progress.started_at.map(Millis::as_epoch_seconds),
+        end_time: progress.ended_at().map(Millis::as_epoch_seconds),
+    }
 }
 
 fn summary(experiment: &Experiment) -> Value {
-    let mut options = json!(experiment.template.experiment_options);
-    options["actionsMode"] = if experiment.is_preview {
-        "skip-all"
-    } else {
-        "run-all"
-    }
-    .into();
-    json!({
-        "experimentTemplateId": experiment.template_id, "creationTime": experiment.created_at.as_epoch_seconds(),
-        "state": state(&experiment.progress), "experimentOptions": options,
+    let experiment_options = ShownOptions {
+        of_template: without_nulls(&experiment.template.experiment_options),
+        actions_mode: if experiment.is_preview {
+            "skip-all"
+        } else {
+            "run-all"
+        },
+    };
+    without_nulls(&Summary {
+        experiment_template_id: &experiment.template_id,
+        creation_time: experiment.created_at.as_epoch_seconds(),
+        state: state(&experiment.progress),
+        experiment_options,
     })
 }
 
 fn response(cx: &Context<'_>, record: &Record<Experiment>) -> Value {
     let experiment = &record.data;
-    let actions: Value = experiment
+    let actions = experiment
         .actions
         .iter()
-        .map(|(name, it)| (name, with_times(it)))
-        .collect();
+        .map(|(name, progress)| (name, with_times(progress)));
+    let details = Details {
+        progress: with_times(&experiment.progress),
+        actions: actions.collect(),
+    };
     let parts = [
-        json!(experiment.template),
+        without_nulls(&experiment.template),
         summary(experiment),
-        with_times(&experiment.progress),
-        json!({"actions": actions}),
+        without_nulls(&details),
     ];
     json!({"experiment": render(cx, record, parts)})
 }

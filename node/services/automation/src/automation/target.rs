@@ -227,21 +227,24 @@ impl Invocation {
         ] {
             request[of_ecs] = request[ours].take();
         }
-        request["cluster"] = self.target.arn.as_str().into();
-        request["startedBy"] = self.started_by.as_str().into();
-        request["tags"] = self
+        let tags = self
             .target
             .ecs_parameters
             .iter()
-            .flat_map(EcsParameters::tag_pairs)
-            .map(|(key, value)| json!({"key": key, "value": value}))
-            .collect();
-        if !self.input.trim().is_empty() {
-            let overrides: Map<String, Value> =
-                serde_json::from_str(&self.input).map_err(|error| invalid(&error.to_string()))?;
-            request["overrides"] = overrides.into();
-        }
-        let (request, operation) = (Value::Object(object(&request)), "RunTask");
+            .flat_map(EcsParameters::tag_pairs);
+        let overrides = (!self.input.trim().is_empty()).then(|| serde_json::from_str(&self.input));
+        let of_target = OfTarget {
+            cluster: &self.target.arn,
+            started_by: &self.started_by,
+            tags: tags.map(|(key, value)| ShownTag { key, value }).collect(),
+            overrides: overrides
+                .transpose()
+                .map_err(|error| invalid(&error.to_string()))?,
+        };
+        let mut request = object(&request);
+        request.extend(object(&of_target));
+        let request = Value::Object(request);
+        let operation = "RunTask";
         let model = quorate_services_ecs::ecs::model::ecs();
         if let Some((member, _)) = model.unknown_member(operation, &request) {
             return Err(invalid(&format!("there is no member {member}")));
@@ -274,6 +277,22 @@ impl Invocation {
         let session = self.started_by.rsplit('/').next().unwrap_or_default();
         Ok(Author::of_role(cx, &role, session).into_caller(cx))
     }
+}
+
+/// The members of RunTask that a target's ECS parameters do not have in the same form.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OfTarget<'a> {
+    cluster: &'a str,
+    started_by: &'a str,
+    tags: Vec<ShownTag<'a>>,
+    overrides: Option<Map<String, Value>>,
+}
+
+#[derive(Serialize)]
+struct ShownTag<'a> {
+    key: &'a str,
+    value: &'a str,
 }
 
 /// Members as ECS spells them. Empty strings, which Terraform sends for what is not set, are left out.

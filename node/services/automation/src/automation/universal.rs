@@ -5,6 +5,7 @@ use quorate_aws::input::Input;
 use quorate_resources::events::{EcsParameters, Target};
 use quorate_services_base::json::text;
 use quorate_services_base::request::validation;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub const PREFIX: &str = "arn:aws:scheduler:::aws-sdk:";
@@ -39,37 +40,66 @@ pub fn request(arn: &str, input: &str) -> Result<Input, Exception> {
     Input::parse(Some(model), operation, request.to_string().as_bytes())
 }
 
+/// The members of RunTask that decide which permissions a target needs.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct RunTask {
+    cluster: String,
+    task_definition: String,
+    launch_type: Option<String>,
+    network_configuration: Network,
+    overrides: Option<Value>,
+    tags: Option<Vec<Tag>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Network {
+    awsvpc_configuration: Awsvpc,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Awsvpc {
+    security_groups: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Tag {
+    key: String,
+    value: String,
+}
+
 /// Converts a universal target into the equivalent ECS target, for the checks that expect that form. Returns any other target unchanged.
 pub(crate) fn as_task(target: &Target, input: &str) -> Target {
-    let Ok(request) = request(&target.arn, input).map(|it| Value::Object(it.object().clone()))
-    else {
+    let Ok(request) = request(&target.arn, input).and_then(Input::read::<RunTask>) else {
         return target.clone();
     };
-    let network = json!({"awsvpcConfiguration": {"SecurityGroups": request["networkConfiguration"]["awsvpcConfiguration"]["securityGroups"]}});
+    let groups = request
+        .network_configuration
+        .awsvpc_configuration
+        .security_groups;
+    let network = json!({"awsvpcConfiguration": {"SecurityGroups": groups}});
+    let pair = |tag: Tag| [("key".to_owned(), tag.key), ("value".to_owned(), tag.value)].into();
     let parameters = EcsParameters {
-        task_definition_arn: text(&request["taskDefinition"]).to_owned(),
+        task_definition_arn: request.task_definition,
         task_count: None,
-        launch_type: request["launchType"].as_str().map(str::to_owned),
-        tags: request["tags"].as_array().map(|all| {
-            all.iter()
-                .map(|tag| {
-                    ["key", "value"]
-                        .map(|part| (part.to_owned(), text(&tag[part]).to_owned()))
-                        .into()
-                })
-                .collect()
-        }),
+        launch_type: request.launch_type,
+        tags: request
+            .tags
+            .map(|tags| tags.into_iter().map(pair).collect()),
         others: [("NetworkConfiguration".to_owned(), network)]
             .into_iter()
             .collect(),
     };
+    let cluster = match request.cluster.as_str() {
+        "" => "default",
+        name => name,
+    };
     Target {
-        arn: request["cluster"]
-            .as_str()
-            .filter(|name| !name.is_empty())
-            .unwrap_or("default")
-            .to_owned(),
-        input: request.get("overrides").map(Value::to_string),
+        arn: cluster.to_owned(),
+        input: request.overrides.as_ref().map(Value::to_string),
         ecs_parameters: Some(parameters),
         ..target.clone()
     }

@@ -10,6 +10,7 @@ use quorate_resources::Empty;
 use quorate_resources::events::{self, Enablement, Target};
 use quorate_services_base::access::{Need, by_template};
 use quorate_services_base::context::Context;
+use quorate_services_base::event::Envelope;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::operation::Operation;
 use quorate_services_base::records::{Changes, Record, Resource};
@@ -109,10 +110,16 @@ impl Rule {
 
     /// The event that the targets receive for the occurrence at `at`.
     pub fn scheduled_event(&self, cx: &Context<'_>, at: Millis) -> Value {
-        json!({
-            "version": "0", "id": derived_id("run", format!("{} {at}", json!(self.settings.arn))), "detail-type": "Scheduled Event", "source": "aws.events",
-            "account": cx.arn_scope.account, "time": format!("{:.0}", timestamp(at)), "region": cx.arn_scope.region, "resources": [self.settings.arn], "detail": {},
-        })
+        let arn = self.settings.arn.as_str();
+        let event = Envelope {
+            id: &derived_id("run", format!("{} {at}", Value::from(arn))),
+            detail_type: "Scheduled Event",
+            source: "aws.events",
+            at,
+            resource: arn,
+            detail: quorate_resources::Empty {},
+        };
+        event.render(cx.arn_scope)
     }
 }
 

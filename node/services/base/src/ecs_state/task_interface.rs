@@ -4,7 +4,31 @@ use std::net::Ipv4Addr;
 
 use quorate_core::network::TaskNetwork;
 use quorate_core::state::{Task, TaskStatus};
+use serde::Serialize;
 use serde_json::{Value, json};
+
+/// An item of a task's `attachments`.
+#[derive(Serialize)]
+pub struct Attachment {
+    id: String,
+    r#type: &'static str,
+    status: &'static str,
+    details: [Detail; 4],
+}
+
+#[derive(Serialize)]
+struct Detail {
+    name: &'static str,
+    value: String,
+}
+
+/// An item of a container's `networkInterfaces`.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ContainerInterface {
+    attachment_id: String,
+    private_ipv4_address: std::net::Ipv4Addr,
+}
 
 pub struct TaskInterface<'a> {
     task: &'a Task,
@@ -39,7 +63,7 @@ impl<'a> TaskInterface<'a> {
     }
 
     /// The item of the task's `attachments`.
-    pub fn attachment(&self) -> Value {
+    pub fn attachment(&self) -> Attachment {
         let details = [
             ("subnetId", self.network.subnet.clone()),
             ("networkInterfaceId", self.id()),
@@ -51,11 +75,19 @@ impl<'a> TaskInterface<'a> {
             status if status < TaskStatus::Running => "ATTACHING",
             _ => "ATTACHED",
         };
-        json!({"id": self.attachment_id(), "type": "ElasticNetworkInterface", "status": status, "details": details.map(|(name, value)| json!({"name": name, "value": value}))})
+        Attachment {
+            id: self.attachment_id(),
+            r#type: "ElasticNetworkInterface",
+            status,
+            details: details.map(|(name, value)| Detail { name, value }),
+        }
     }
 
     /// The item of each container's `networkInterfaces`.
-    pub fn of_container(&self) -> Value {
-        json!({"attachmentId": self.attachment_id(), "privateIpv4Address": self.address})
+    pub fn of_container(&self) -> ContainerInterface {
+        ContainerInterface {
+            attachment_id: self.attachment_id(),
+            private_ipv4_address: self.address,
+        }
     }
 }

@@ -9,22 +9,22 @@ use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{check_size, error, validation};
 use serde_json::{Value, json};
 
-use super::members::Request;
+use super::members::{ConfigurationMembers, Monitoring, Request};
 use super::rows::{BYTES_MAX, Group, LaunchConfiguration, arn_of, names, page};
 
 pub(super) fn create(
     cx: &Context<'_>,
-    mut members: Value,
+    mut members: ConfigurationMembers,
     changes: &mut Changes,
 ) -> Result<Empty, Exception> {
-    refuse_members(&[("InstanceId", !members["InstanceId"].is_null())])?;
+    refuse_members(&[("InstanceId", members.instance_id.is_some())])?;
     check_size("A launch configuration", &members, BYTES_MAX)?;
-    if members["ImageId"].is_null() || members["InstanceType"].is_null() {
+    if members.image_id.is_none() || members.instance_type.is_none() {
         return Err(validation(
             "Valid requests must contain both the ImageId and InstanceType parameters.",
         ));
     }
-    let name = text(&members["LaunchConfigurationName"]).to_owned();
+    let name = members.launch_configuration_name.clone();
     if Record::<LaunchConfiguration>::get(cx.state, &name).is_some() {
         return Err(error(
             "AlreadyExistsFault",
@@ -33,11 +33,11 @@ pub(super) fn create(
             ),
         ));
     }
-    members["LaunchConfigurationARN"] = arn_of(cx, "launchConfiguration", &name).into();
-    members["CreatedTime"] = cx.now.as_epoch_seconds().into();
-    if members["InstanceMonitoring"].is_null() {
-        members["InstanceMonitoring"] = json!({"Enabled": true});
-    }
+    members.arn = arn_of(cx, "launchConfiguration", &name);
+    members.created_time = cx.now.as_epoch_seconds();
+    members.instance_monitoring.get_or_insert(Monitoring {
+        enabled: Some(true),
+    });
     changes.put(&Record::new(&name, LaunchConfiguration { members }));
     Ok(Empty {})
 }

@@ -174,3 +174,53 @@ pub(super) struct GroupChange {
     #[serde(flatten)]
     pub(super) stored: Map<String, Value>,
 }
+
+/// A launch configuration, as CreateLaunchConfiguration takes it and DescribeLaunchConfigurations returns it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct ConfigurationMembers {
+    pub(super) launch_configuration_name: String,
+    #[serde(rename = "LaunchConfigurationARN")]
+    pub(super) arn: String,
+    pub(super) created_time: f64,
+    pub(super) image_id: Option<String>,
+    pub(super) instance_type: Option<String>,
+    #[serde(skip_serializing)]
+    pub(super) instance_id: Option<String>,
+    pub(super) instance_monitoring: Option<Monitoring>,
+    #[serde(flatten)]
+    others: Map<String, Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Monitoring {
+    pub(super) enabled: Option<bool>,
+}
+
+/// What Quorate reads of a launch template's data or of a launch configuration.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct LaunchData {
+    pub(super) user_data: Value,
+    security_groups: Vec<String>,
+    security_group_ids: Vec<String>,
+    network_interfaces: Vec<Interface>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Interface {
+    groups: Vec<String>,
+}
+
+impl LaunchData {
+    pub(super) fn has_security_groups(&self) -> bool {
+        let of_interfaces = self
+            .network_interfaces
+            .iter()
+            .map(|interface| &interface.groups);
+        let mut lists = of_interfaces.chain([&self.security_group_ids, &self.security_groups]);
+        lists.any(|groups| !groups.is_empty())
+    }
+}

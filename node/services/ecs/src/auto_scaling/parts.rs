@@ -8,6 +8,8 @@ use quorate_services_base::context::Context;
 use quorate_services_base::json::{items, text};
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{derived_uuid, validation};
+use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::rows::{self, Group, NAMES_MAX, page};
@@ -49,13 +51,40 @@ const ACTION: PartKind = PartKind {
 
 /// Finds the group that a request names.
 fn named(cx: &Context<'_>, request: &Value) -> Result<Record<Group>, Exception> {
-    rows::find(cx, text(&request["AutoScalingGroupName"]))
+    rows::find(
+        cx,
+        &Common::of(request)
+            .auto_scaling_group_name
+            .unwrap_or_default(),
+    )
 }
 
 /// The texts of a list in a request.
 fn names<'a>(request: &'a Value, member: &str) -> Result<Vec<&'a str>, Exception> {
     quorate_aws::input::check_at_most(member, items(&request[member]), NAMES_MAX)?;
     Ok(items(&request[member]).iter().map(text).collect())
+}
+
+/// The members that are read of a part, or of a request about parts.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Common {
+    auto_scaling_group_name: Option<String>,
+    policy_type: String,
+    #[serde(rename = "PolicyARN")]
+    policy_arn: Option<String>,
+}
+
+impl Common {
+    fn of(members: &Value) -> Self {
+        Self::deserialize(members).unwrap_or_default()
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Put {
+    #[serde(rename = "PolicyARN")]
+    policy_arn: Option<String>,
 }
 
 fn kind_of(cx: &Context<'_>) -> PartKind {
@@ -103,11 +132,13 @@ pub(super) fn put(
     cx: &Context<'_>,
     request: Value,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Put, Exception> {
     let mut group = named(cx, &request)?;
     let part = insert(cx, &mut group.data, kind_of(cx), &group.key.id, request);
     rows::save(&group, changes)?;
-    Ok(json!({"PolicyARN": part["PolicyARN"]}))
+    Ok(Put {
+        policy_arn: Common::of(&part).policy_arn,
+    })
 }
 
 pub(super) fn describe(
@@ -119,9 +150,9 @@ pub(super) fn describe(
     let kind = kind_of(cx);
     let wanted = names(&request, &format!("{}s", kind.name))?;
     let types = names(&request, "PolicyTypes")?;
-    let groups = match request["AutoScalingGroupName"] {
-        Value::Null => Record::<Group>::list(cx.state, "").collect(),
-        _ => vec![named(cx, &request)?],
+    let groups = match Common::of(&request).auto_scaling_group_name {
+        None => Record::<Group>::list(cx.state, "").collect(),
+        Some(name) => vec![rows::find(cx, &name)?],
     };
     let mut found = Vec::new();
     for mut group in groups {
@@ -133,7 +164,7 @@ pub(super) fn describe(
             .into_iter();
         let parts = parts.filter(|(name, part)| {
             (wanted.is_empty() || wanted.contains(&name.as_str()))
-                && (types.is_empty() || types.contains(&text(&part["PolicyType"])))
+                && (types.is_empty() || types.contains(&Common::of(part).policy_type.as_str()))
         });
         found.extend(parts.map(|(name, part)| (format!("{}:{name}", group.key.id), part)));
     }

@@ -19,7 +19,7 @@ use quorate_services_network::ec2::launch_templates;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::members::GroupMembers;
+use super::members::{ConfigurationMembers, GroupMembers, LaunchData};
 
 /// The size limit of a group with its hooks, policies and scheduled actions, and of a launch configuration.
 pub(super) const BYTES_MAX: usize = 64 << 10;
@@ -44,7 +44,7 @@ impl Resource for Group {
 /// A launch configuration, as DescribeLaunchConfigurations returns it. The row's id is its name.
 #[derive(Serialize, Deserialize)]
 pub struct LaunchConfiguration {
-    pub(super) members: Value,
+    pub(super) members: ConfigurationMembers,
 }
 
 impl Resource for LaunchConfiguration {
@@ -112,7 +112,7 @@ impl Group {
 
     /// The value of `ECS_CLUSTER` in the user data. An ARN is reduced to its name.
     fn cluster_setting(&self, state: &State) -> Option<String> {
-        let user_data = launch_templates::decoded(&self.launch_data(state)?["UserData"])?;
+        let user_data = launch_templates::decoded(&self.launch_data(state)?.user_data)?;
         // Bottlerocket's user data is TOML.
         let (_, rest) = user_data
             .split_once("ECS_CLUSTER=")
@@ -126,27 +126,24 @@ impl Group {
 
     /// Whether the group's machines would have security groups on AWS.
     pub fn has_security_groups(&self, state: &State) -> bool {
-        let data = self.launch_data(state).unwrap_or_default();
-        let of_interfaces = items(&data["NetworkInterfaces"])
-            .iter()
-            .map(|it| &it["Groups"]);
-        of_interfaces
-            .chain([&data["SecurityGroupIds"], &data["SecurityGroups"]])
-            .any(|it| !items(it).is_empty())
+        self.launch_data(state)
+            .is_some_and(|data| data.has_security_groups())
     }
 
     /// The data of the group's launch template, or its launch configuration.
-    fn launch_data(&self, state: &State) -> Option<Value> {
-        if let Some(template) = self.members.template() {
+    fn launch_data(&self, state: &State) -> Option<LaunchData> {
+        let data = if let Some(template) = self.members.template() {
             let id = template.launch_template_id.as_deref()?;
-            return launch_templates::data(state, id, template.version.as_deref()?);
-        }
-        let name = self.members.launch_configuration_name.as_deref()?;
-        Some(
-            Record::<LaunchConfiguration>::get(state, name)?
-                .data
-                .members,
-        )
+            launch_templates::data(state, id, template.version.as_deref()?)?
+        } else {
+            let name = self.members.launch_configuration_name.as_deref()?;
+            quorate_resources::without_nulls(
+                &Record::<LaunchConfiguration>::get(state, name)?
+                    .data
+                    .members,
+            )
+        };
+        serde_json::from_value(data).ok()
     }
 }
 

@@ -13,6 +13,7 @@ use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
 use quorate_core::{Command, Reply};
 use quorate_services_base::context::{Context, Intent, Outcome};
+use quorate_services_base::json::member;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -93,24 +94,27 @@ fn check_prefix(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ManagedScaling {
+    status: String,
+    minimum_scaling_step_size: Option<i64>,
+    maximum_scaling_step_size: Option<i64>,
+}
+
 /// Validates managed scaling and termination protection, which applies to the machines that scaling removes.
 fn check_managed(provider: &Map<String, Value>) -> Result<(), Exception> {
-    let scaling = provider.get("managedScaling").unwrap_or(&Value::Null);
-    let is_on = |member: &str| provider.get(member).is_some_and(|value| value == "ENABLED");
-    let (scales, protects) = (
-        scaling["status"] == "ENABLED",
-        is_on("managedTerminationProtection"),
-    );
+    let scaling: ManagedScaling = member(provider, "managedScaling")?;
+    let protection: &str = member(provider, "managedTerminationProtection")?;
+    let scales = scaling.status == "ENABLED";
+    let protects = protection == "ENABLED";
     if protects && !scales {
         return Err(Exception::invalid_parameter(
             "Managed termination protection requires managed scaling. Enable managed scaling and try again.",
         ));
     }
     if scales
-        && scaling["minimumScalingStepSize"].as_u64()
-            > scaling["maximumScalingStepSize"]
-                .as_u64()
-                .or(Some(u64::MAX))
+        && scaling.minimum_scaling_step_size > scaling.maximum_scaling_step_size.or(Some(i64::MAX))
     {
         return Err(Exception::invalid_parameter(
             "The minimum scaling step size cannot be greater than the maximum scaling step size.",

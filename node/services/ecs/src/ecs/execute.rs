@@ -7,6 +7,7 @@ use quorate_core::Millis;
 use quorate_core::state::{Container, ContainerStatus, Task};
 use quorate_operations::admin::ForwardPort;
 use quorate_services_base::context::{Context, json_body};
+use quorate_services_base::json::member;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::request::derived_id;
 use serde::{Deserialize, Serialize};
@@ -96,6 +97,45 @@ fn is_user(text: &str) -> bool {
     text.len() <= USER_CHARS_MAX && text.splitn(2, ':').all(is_name)
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Executed<'a> {
+    cluster_arn: String,
+    task_arn: String,
+    container_arn: String,
+    container_name: &'a str,
+    interactive: bool,
+    session: Session,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Forwarded {
+    session: Session,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Session {
+    #[serde(rename = "sessionId")]
+    id: String,
+    stream_url: String,
+    token_value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ClusterConfiguration {
+    execute_command_configuration: Recording,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Recording {
+    logging: String,
+    kms_key_id: String,
+}
+
 fn execute(cx: &Context<'_>, request: &Request, user: Option<&str>) -> Result<Bytes, Exception> {
     let (task, container) = target(
         cx,
@@ -117,11 +157,14 @@ fn execute(cx: &Context<'_>, request: &Request, user: Option<&str>) -> Result<By
             "The command is empty, or has an unclosed quote or a NUL character.",
         )
     })?;
-    Ok(json_body(&json!({
-        "clusterArn": cx.arn_scope.cluster(&task.cluster), "taskArn": cx.arn_scope.task(&task.cluster, task.id),
-        "containerArn": cx.arn_scope.container(&task.cluster, task.id, container.id), "containerName": container.name,
-        "interactive": true, "session": session(cx, task, container, command, user, 0)?,
-    })))
+    Ok(json_body(&Executed {
+        cluster_arn: cx.arn_scope.cluster(&task.cluster),
+        task_arn: cx.arn_scope.task(&task.cluster, task.id),
+        container_arn: cx.arn_scope.container(&task.cluster, task.id, container.id),
+        container_name: &container.name,
+        interactive: true,
+        session: session(cx, task, container, command, user, 0)?,
+    }))
 }
 
 /// A token for one TCP connection.
@@ -139,9 +182,9 @@ pub fn forward_port(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> 
         request.container.as_deref(),
         request.port,
     )?;
-    Ok(json_body(
-        &json!({"session": session(cx, task, container, Vec::new(), None, request.port)?}),
-    ))
+    Ok(json_body(&Forwarded {
+        session: session(cx, task, container, Vec::new(), None, request.port)?,
+    }))
 }
 
 /// The default container for a request that names none: the task's only container, or the container that maps the port.
@@ -194,7 +237,7 @@ fn session(
     command: Vec<String>,
     user: Option<&str>,
     port: u16,
-) -> Result<Value, Exception> {
+) -> Result<Session, Exception> {
     check_configuration(cx, task)?;
     let instance = cx.state.instance(&task.instance);
     let obstacle = [
@@ -244,9 +287,11 @@ fn session(
         expires_at: cx.now.plus_ms(TOKEN_MS),
     };
     let token = cx.keychain.seal_token(TOKEN_NAME, &grant);
-    Ok(
-        json!({"sessionId": grant.session_id, "streamUrl": format!("{DATA_CHANNEL_PATH}{}", grant.session_id), "tokenValue": token}),
-    )
+    Ok(Session {
+        stream_url: format!("{DATA_CHANNEL_PATH}{}", grant.session_id),
+        id: grant.session_id,
+        token_value: token,
+    })
 }
 
 /// Refuses a session that the cluster wants recorded or encrypted with KMS. Quorate does neither.
@@ -254,14 +299,11 @@ fn check_configuration(cx: &Context<'_>, task: &Task) -> Result<(), Exception> {
     let document = cx
         .state
         .cluster(&task.cluster)
-        .map(|cluster| Value::Object(cluster.document.object()))
+        .map(|cluster| cluster.document.object())
         .unwrap_or_default();
-    let configuration = &document["configuration"]["executeCommandConfiguration"];
-    if configuration["logging"] == "OVERRIDE"
-        || configuration["kmsKeyId"]
-            .as_str()
-            .is_some_and(|id| !id.is_empty())
-    {
+    let configuration: ClusterConfiguration = member(&document, "configuration")?;
+    let recording = configuration.execute_command_configuration;
+    if recording.logging == "OVERRIDE" || !recording.kms_key_id.is_empty() {
         return Err(Exception::new(
             Kind::UnsupportedFeature,
             format!(

@@ -1,5 +1,7 @@
 //! Users, groups and roles: creating, reading, tagging and deleting them, and the members of groups.
 
+use std::collections::BTreeMap;
+
 use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_aws::policy::PolicyKind;
@@ -8,22 +10,42 @@ use quorate_services_base::context::Context;
 use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::rows::{Entity, EntityKind};
 use quorate_services_base::records::{Changes, Record, refuse_members};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::documents::{parse_policy, policy_size};
 use super::request::{
-    Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags, tag_page,
+    IamTag, Request, already_exists, check_quota, delete_conflict, encoded, page, shown_tags,
+    tag_page,
 };
 
 const GROUPS_OF_A_USER_MAX: usize = 10;
 const TRUST_POLICY_MAX: usize = 4096;
 const SESSION_DEFAULT_S: u64 = 3600;
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct ShownEntity {
+    /// `UserName` and `UserId`, or their counterparts for a group or a role.
+    #[serde(flatten)]
+    names: BTreeMap<String, String>,
+    arn: String,
+    path: String,
+    create_date: f64,
+    assume_role_policy_document: Option<String>,
+    description: Option<String>,
+    max_session_duration: Option<u64>,
+    tags: Option<Vec<IamTag>>,
+}
+
+/// A response with one entity, as its member `User`, `Group` or `Role`.
+pub(super) type OneEntity = BTreeMap<&'static str, ShownEntity>;
+
 pub(super) fn create(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<OneEntity, Exception> {
     refuse_members(&[(
         "PermissionsBoundary",
         request.permissions_boundary.is_some(),
@@ -36,7 +58,7 @@ pub(super) fn create(
     }
     request.retag(&mut entity)?;
     changes.put(&entity);
-    Ok(json!({kind.title(): shown(cx, &entity)}))
+    Ok(response(cx, &entity))
 }
 
 /// Builds a new entity. Fails if its name is taken.
@@ -64,11 +86,15 @@ pub(super) fn update_role(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<OneEntity, Exception> {
     let mut role = request.entity(cx)?;
     change_role(cx, &mut role.data, &request)?;
     changes.put(&role);
-    Ok(json!({"Role": (cx.operation == "UpdateRoleDescription").then(|| shown(cx, &role))}))
+    if cx.operation == "UpdateRoleDescription" {
+        Ok(response(cx, &role))
+    } else {
+        Ok(OneEntity::new())
+    }
 }
 
 fn change_role(cx: &Context<'_>, role: &mut Entity, request: &Request) -> Result<(), Exception> {
@@ -83,9 +109,9 @@ fn change_role(cx: &Context<'_>, role: &mut Entity, request: &Request) -> Result
     Ok(())
 }
 
-pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<Value, Exception> {
+pub(super) fn get(cx: &Context<'_>, request: Request) -> Result<OneEntity, Exception> {
     let entity = request.entity(cx)?;
-    Ok(json!({entity.kind().title(): shown(cx, &entity)}))
+    Ok(response(cx, &entity))
 }
 
 pub(super) fn list(
@@ -215,7 +241,7 @@ pub(super) fn get_group(
 ) -> Result<Value, Exception> {
     let group = request.entity(cx)?;
     let mut response = entity_page(cx, paging, EntityKind::User, members(cx, &group))?;
-    response["Group"] = shown(cx, &group);
+    response["Group"] = quorate_resources::without_nulls(&shown(cx, &group));
     Ok(response)
 }
 
@@ -304,17 +330,25 @@ fn entity_page(
     )
 }
 
-pub(super) fn shown(cx: &Context<'_>, entity: &Record<Entity>) -> Value {
-    let (title, data) = (entity.kind().title(), &entity.data);
-    json!({
-        format!("{title}Name"): data.name,
-        format!("{title}Id"): data.id,
-        "Arn": entity.arn(cx.arn_scope),
-        "Path": data.path,
-        "CreateDate": data.created_at.as_epoch_seconds(),
-        "AssumeRolePolicyDocument": data.trust_policy.as_deref().map(encoded),
-        "Description": data.description,
-        "MaxSessionDuration": data.max_session_s,
-        "Tags": shown_tags(&entity.tags),
-    })
+pub(super) fn shown(cx: &Context<'_>, entity: &Record<Entity>) -> ShownEntity {
+    let title = entity.kind().title();
+    let data = &entity.data;
+    ShownEntity {
+        names: [
+            (format!("{title}Name"), data.name.clone()),
+            (format!("{title}Id"), data.id.clone()),
+        ]
+        .into(),
+        arn: entity.arn(cx.arn_scope),
+        path: data.path.clone(),
+        create_date: data.created_at.as_epoch_seconds(),
+        assume_role_policy_document: data.trust_policy.as_deref().map(encoded),
+        description: data.description.clone(),
+        max_session_duration: data.max_session_s,
+        tags: shown_tags(&entity.tags),
+    }
+}
+
+pub(super) fn response(cx: &Context<'_>, entity: &Record<Entity>) -> OneEntity {
+    [(entity.kind().title(), shown(cx, entity))].into()
 }

@@ -35,7 +35,7 @@ impl Resource for InstanceProfile {
 struct ShownProfile {
     #[serde(flatten)]
     profile: InstanceProfile,
-    roles: Vec<Value>,
+    roles: Vec<super::entities::ShownEntity>,
     tags: Option<Vec<IamTag>>,
 }
 

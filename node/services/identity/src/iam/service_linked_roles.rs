@@ -6,6 +6,7 @@ use quorate_services_base::identity::rows::EntityKind;
 use quorate_services_base::records::Changes;
 use quorate_services_base::request::{error, validation};
 use serde::Deserialize;
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::entities;
@@ -34,6 +35,18 @@ pub(super) struct CreateRequest {
     description: Option<String>,
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Deletion {
+    deletion_task_id: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct DeletionStatus {
+    status: &'static str,
+}
+
 /// The path and the name of a service's role.
 pub(super) fn place(service: &str, suffix: Option<&str>) -> (String, String) {
     let short = service.trim_end_matches(".amazonaws.com");
@@ -52,7 +65,7 @@ pub(super) fn create(
     cx: &Context<'_>,
     request: CreateRequest,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<entities::OneEntity, Exception> {
     let (path, name) = place(&request.service, request.custom_suffix.as_deref());
     if !request.service.ends_with(".amazonaws.com") || name.len() > 64 {
         return Err(error(
@@ -72,14 +85,14 @@ pub(super) fn create(
     role.data.description = request.description;
     role.data.trust_policy = Some(json!({"Version": "2012-10-17", "Statement": [{"Effect": "Deny", "Principal": "*", "Action": "sts:AssumeRole"}]}).to_string());
     changes.put(&role);
-    Ok(json!({"Role": entities::shown(cx, &role)}))
+    Ok(entities::response(cx, &role))
 }
 
 pub(super) fn delete(
     cx: &Context<'_>,
     request: Request,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<Deletion, Exception> {
     let role = request.entity(cx)?.data;
     if !role.path.starts_with(PATH) {
         return Err(validation(format!(
@@ -88,11 +101,15 @@ pub(super) fn delete(
         )));
     }
     entities::delete(cx, request, changes)?;
-    Ok(json!({"DeletionTaskId": format!("task{}{}/{}", role.path, role.name, cx.request)}))
+    Ok(Deletion {
+        deletion_task_id: format!("task{}{}/{}", role.path, role.name, cx.request),
+    })
 }
 
 /// A deletion is complete when its call returns.
 #[expect(clippy::unnecessary_wraps, reason = "it is a handler")]
-pub(super) fn deletion_status(_: &Context<'_>, _: Value) -> Result<Value, Exception> {
-    Ok(json!({"Status": "SUCCEEDED"}))
+pub(super) fn deletion_status(_: &Context<'_>, _: Value) -> Result<DeletionStatus, Exception> {
+    Ok(DeletionStatus {
+        status: "SUCCEEDED",
+    })
 }

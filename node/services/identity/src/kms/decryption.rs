@@ -14,6 +14,7 @@ use quorate_services_base::records::Record;
 use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use serde_json::{Map, Value, json};
 
+use super::rows::Grant;
 use super::rows::{self, Key};
 
 const DECRYPT: &str = "kms:Decrypt";
@@ -153,9 +154,8 @@ pub(super) fn need_on(
 
 /// The key's policy, with one more statement for each grant that allows decryption.
 fn with_grants(key: &Key) -> String {
-    let allows = |grant: &&Value| {
-        grant["GranteePrincipal"].is_string()
-            && items(&grant["Operations"]).iter().any(|it| it == "Decrypt")
+    let allows = |grant: &&Grant| {
+        grant.grantee_principal.is_some() && grant.operations.iter().any(|name| name == "Decrypt")
     };
     let granted = Vec::from_iter(key.grants.iter().filter(allows).map(statement));
     let Some(mut policy) = serde_json::from_str::<Map<String, Value>>(&key.policy)
@@ -172,14 +172,21 @@ fn with_grants(key: &Key) -> String {
     Value::Object(policy).to_string()
 }
 
-fn statement(grant: &Value) -> Value {
-    let constraints = ["EncryptionContextSubset", "EncryptionContextEquals"]
-        .map(|name| grant["Constraints"][name].as_object());
-    let pairs = constraints.into_iter().flatten().flatten();
-    let context = Map::from_iter(
-        pairs.map(|(name, value)| (format!("kms:EncryptionContext:{name}"), value.clone())),
-    );
-    let mut statement = json!({"Effect": "Allow", "Principal": {"AWS": grant["GranteePrincipal"]}, "Action": DECRYPT, "Resource": "*"});
+fn statement(grant: &Grant) -> Value {
+    let contexts = grant.constraints.iter().flat_map(|given| {
+        [
+            &given.encryption_context_subset,
+            &given.encryption_context_equals,
+        ]
+    });
+    let pairs = contexts.flatten().flatten();
+    let context = Map::from_iter(pairs.map(|(name, value)| {
+        (
+            format!("kms:EncryptionContext:{name}"),
+            value.as_str().into(),
+        )
+    }));
+    let mut statement = json!({"Effect": "Allow", "Principal": {"AWS": grant.grantee_principal}, "Action": DECRYPT, "Resource": "*"});
     if !context.is_empty() {
         statement["Condition"] = json!({"StringEquals": context});
     }

@@ -6,28 +6,47 @@ use quorate_services_base::context::Context;
 use quorate_services_base::json::text;
 use quorate_services_base::records::Changes;
 use quorate_services_base::request::{Given as _, check_size, derived_uuid, error};
+use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::rows::Grant;
 use super::rows::{find, find_own};
 use super::types::{ListGrantsRequest, RevokeGrantRequest};
 
 /// The size limit of all grants of one key.
 const BYTES_MAX: usize = 32 << 10;
 
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Created {
+    grant_id: String,
+    grant_token: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct GrantList {
+    grants: Vec<Grant>,
+    truncated: bool,
+}
+
 pub(super) fn create(
     cx: &Context<'_>,
-    mut grant: Value,
+    mut grant: Grant,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
-    let mut key = find_own(cx, text(&grant["KeyId"]))?;
+) -> Result<Created, Exception> {
+    let mut key = find_own(cx, &grant.key_id)?;
     let id = derived_uuid(cx.request).replace('-', "");
-    grant["GrantId"] = id.as_str().into();
-    grant["KeyId"] = key.data.arn.as_str().into();
-    grant["CreationDate"] = cx.now.as_epoch_seconds().into();
+    grant.id.clone_from(&id);
+    grant.key_id.clone_from(&key.data.arn);
+    grant.creation_date = cx.now.as_epoch_seconds();
     key.data.grants.push(grant);
     check_size("The grants of a key", &key.data.grants, BYTES_MAX)?;
     changes.put(&key);
-    Ok(json!({"GrantId": id, "GrantToken": id}))
+    Ok(Created {
+        grant_id: id.clone(),
+        grant_token: id,
+    })
 }
 
 /// All grants fit on one page.
@@ -35,22 +54,26 @@ pub(super) fn list(
     cx: &Context<'_>,
     request: ListGrantsRequest,
     _: &quorate_aws::paging::Paging,
-) -> Result<Value, Exception> {
-    let wanted = [
-        ("GrantId", &request.grant_id),
-        ("GranteePrincipal", &request.grantee_principal),
-        (
-            "GranteeServicePrincipal",
-            &request.grantee_service_principal,
-        ),
-    ];
+) -> Result<GrantList, Exception> {
+    let passes = |filter: &Option<String>, value: Option<&str>| {
+        filter.given().is_none_or(|wanted| value == Some(wanted))
+    };
     let mut grants = find(cx, &request.key_id)?.data.grants;
     grants.retain(|grant| {
-        wanted
-            .iter()
-            .all(|(member, value)| value.given().is_none_or(|it| grant[member] == it))
+        passes(&request.grant_id, Some(&grant.id))
+            && passes(
+                &request.grantee_principal,
+                grant.grantee_principal.as_deref(),
+            )
+            && passes(
+                &request.grantee_service_principal,
+                grant.grantee_service_principal.as_deref(),
+            )
     });
-    Ok(json!({"Grants": grants, "Truncated": false}))
+    Ok(GrantList {
+        grants,
+        truncated: false,
+    })
 }
 
 pub(super) fn revoke(
@@ -63,7 +86,7 @@ pub(super) fn revoke(
         .data
         .grants
         .iter()
-        .position(|it| it["GrantId"] == request.grant_id);
+        .position(|grant| grant.id == request.grant_id);
     key.data.grants.remove(place.ok_or_else(|| {
         error(
             "NotFoundException",

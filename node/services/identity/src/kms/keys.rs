@@ -26,12 +26,40 @@ pub(super) fn new_key(cx: &Context<'_>, id: &str, request: &CreateKeyRequest) ->
         .given()
         .or(request.customer_master_key_spec.given())
         .unwrap_or(SYMMETRIC);
-    Record::new(id, Key { account: account.clone(), key_id: id.to_owned(), arn: arn_of(cx, &format!("key/{id}")), creation_date: cx.now.as_epoch_seconds(), deletion_date: None,
-description: request.description.or_empty().to_owned(), enabled: true, key_state: "Enabled".to_owned(), key_manager: "CUSTOMER".to_owned(), key_spec: spec.to_owned(),
-// This older member cannot represent the newer key specs.
-customer_master_key_spec: (!spec.starts_with("ML_") && !spec.contains("EDWARDS")).then(|| spec.to_owned()),
-key_usage: request.key_usage.given().unwrap_or("ENCRYPT_DECRYPT").to_owned(), multi_region_configuration: None, multi_region: request.multi_region == Some(true), origin: "AWS_KMS".to_owned(),
-policy: request.policy.clone().unwrap_or_else(|| json!({"Version": "2012-10-17", "Id": "key-default-1", "Statement": [statement]}).to_string()), rotation_days: None, grants: Vec::new() })
+    let default_policy =
+        || json!({"Version": "2012-10-17", "Id": "key-default-1", "Statement": [statement]});
+    Record::new(
+        id,
+        Key {
+            account: account.clone(),
+            key_id: id.to_owned(),
+            arn: arn_of(cx, &format!("key/{id}")),
+            creation_date: cx.now.as_epoch_seconds(),
+            deletion_date: None,
+            description: request.description.or_empty().to_owned(),
+            enabled: true,
+            key_state: "Enabled".to_owned(),
+            key_manager: "CUSTOMER".to_owned(),
+            key_spec: spec.to_owned(),
+            // This older member cannot represent the newer key specs.
+            customer_master_key_spec: (!spec.starts_with("ML_") && !spec.contains("EDWARDS"))
+                .then(|| spec.to_owned()),
+            key_usage: request
+                .key_usage
+                .given()
+                .unwrap_or("ENCRYPT_DECRYPT")
+                .to_owned(),
+            multi_region_configuration: None,
+            multi_region: request.multi_region == Some(true),
+            origin: "AWS_KMS".to_owned(),
+            policy: request
+                .policy
+                .clone()
+                .unwrap_or_else(|| default_policy().to_string()),
+            rotation_days: None,
+            grants: Vec::new(),
+        },
+    )
 }
 
 pub(super) fn create(

@@ -1,5 +1,7 @@
 //! Keys and aliases as they are stored, and how requests name them.
 
+use std::collections::BTreeMap;
+
 use quorate_aws::arn;
 use quorate_aws::exception::Exception;
 use quorate_core::table::RowKey;
@@ -36,7 +38,7 @@ pub struct Key {
     pub(super) policy: String,
     pub(super) rotation_days: Option<i64>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) grants: Vec<Value>,
+    pub(super) grants: Vec<Grant>,
 }
 
 impl Resource for Key {
@@ -134,4 +136,29 @@ pub(super) fn needs(
         }
     };
     operation.resources().map(need).collect()
+}
+
+/// A grant, as CreateGrant takes it and ListGrants returns it.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct Grant {
+    #[serde(rename = "GrantId")]
+    pub(super) id: String,
+    pub(super) key_id: String,
+    pub(super) creation_date: f64,
+    pub(super) operations: Vec<String>,
+    pub(super) grantee_principal: Option<String>,
+    pub(super) grantee_service_principal: Option<String>,
+    pub(super) constraints: Option<Constraints>,
+    #[serde(flatten)]
+    others: serde_json::Map<String, Value>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Constraints {
+    pub(super) encryption_context_subset: Option<BTreeMap<String, String>>,
+    pub(super) encryption_context_equals: Option<BTreeMap<String, String>>,
+    #[serde(flatten)]
+    others: serde_json::Map<String, Value>,
 }

@@ -5,6 +5,7 @@ use quorate_core::ids::{ClusterName, InstanceId};
 use quorate_core::state::InstanceStatus;
 use quorate_core::table::RowKey;
 use quorate_core::{IdGenerator, State};
+use quorate_operations::admin::{UseJoinToken, UsedJoinToken};
 use quorate_pki::{JoinToken, MachineRole};
 use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
@@ -84,27 +85,12 @@ pub fn has_key(state: &State, instance: InstanceId) -> bool {
         .is_some()
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct UseRequest {
-    token: String,
-    /// What the machine wants to become: `node` or `agent`.
-    role: String,
-    /// The fingerprint of its key.
-    key: String,
-    /// An agent that has run without a token proves its identity with this field and the next.
-    #[serde(default)]
-    instance_id: String,
-    #[serde(default)]
-    registration_token: String,
-}
-
 /// A node calls this for a machine that has connected to its peer port. Idempotent for one key.
 pub fn use_token(
     cx: &Context<'_>,
-    request: UseRequest,
+    request: UseJoinToken,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<UsedJoinToken, Exception> {
     let text = request
         .token
         .parse::<JoinToken>()
@@ -119,7 +105,7 @@ pub fn use_token(
         && !machine.is_revoked(cx.state)
         && !machine.changes_site_with(cx.state, &text)
     {
-        return Ok(json!({}));
+        return Ok(UsedJoinToken::default());
     }
     let mut token = tokens::find(cx.state, &text.id)?;
     if !tokens::is_of_row(cx.keychain, &text, &token) {
@@ -138,9 +124,11 @@ pub fn use_token(
                 token.data.node_keys.insert(request.key.clone(), cx.now);
                 changes.put(&token);
             }
-            Ok(
-                json!({"replaces": token.data.replaces, "invitationId": format!("{} {} {}", text.id, request.key, token.data.node_keys[&request.key].0)}),
-            )
+            let used_at = token.data.node_keys[&request.key];
+            Ok(UsedJoinToken {
+                replaces: token.data.replaces,
+                invitation_id: Some(format!("{} {} {}", text.id, request.key, used_at.0)),
+            })
         }
         (_, Some(_)) => Err(Exception::client(
             "The token is for an agent, not for a node; make one with: quorate token create --role node",
@@ -153,11 +141,11 @@ pub fn use_token(
 
 fn enroll_agent(
     cx: &Context<'_>,
-    request: &UseRequest,
+    request: &UseJoinToken,
     cluster: ClusterName,
     mut token: Record<Token>,
     changes: &mut Changes,
-) -> Result<Value, Exception> {
+) -> Result<UsedJoinToken, Exception> {
     let known = Record::<Machine>::get(cx.state, &request.key);
     match known.as_ref().map(|known| &known.data) {
         Some(machine) if !machine.is_revoked(cx.state) => {
@@ -173,7 +161,7 @@ fn enroll_agent(
                 .into_iter()
                 .for_each(|it| changes.put(&it.replaced(moved.clone())));
             changes.put(&token);
-            return Ok(json!({}));
+            return Ok(UsedJoinToken::default());
         }
         // Otherwise an agent with the token in its settings would undo its own removal.
         Some(machine)
@@ -207,13 +195,13 @@ fn enroll_agent(
         json!({"key": request.key}),
     ));
     changes.put(&token);
-    Ok(json!({}))
+    Ok(UsedJoinToken::default())
 }
 
 /// The existing instance of an agent that has run without a token. The agent keeps that instance and its tasks.
 fn adopted(
     cx: &Context<'_>,
-    request: &UseRequest,
+    request: &UseJoinToken,
     cluster: &ClusterName,
 ) -> Result<Option<InstanceId>, Exception> {
     let instance = request

@@ -146,6 +146,7 @@ impl PullGrant {
             .map_or("", String::as_str);
         let name = ImageName::in_registry(state, arn_scope, image).ok_or_else(|| {
             Exception::client("The image's repository or registry alias was deleted")
+                .because(ErrorReason::RepositoryDeleted)
         })?;
         let mut needs = needs_to_pull(state, arn_scope, image);
         let repository = Record::<Repository>::get(state, name.repository);

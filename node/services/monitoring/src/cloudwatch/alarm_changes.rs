@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_aws::exception::Exception;
 use quorate_aws::time::timestamp;
 use quorate_core::Millis;
-use quorate_resources::cloudwatch::{Alarm, AlarmStatus};
+use quorate_resources::cloudwatch::{Alarm, AlarmStatus, MetricStat};
 use quorate_resources::without_nulls;
 use quorate_services_automation::automation::runs::RunHistory;
 use quorate_services_automation::automation::timer::time_of;
 use quorate_services_automation::events::pattern::Pattern;
 use quorate_services_automation::events::rules::{self, Rule};
 use quorate_services_base::context::Context;
+use quorate_services_base::event::Envelope;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::derived_uuid;
 use serde::{Deserialize, Serialize};
@@ -101,6 +102,114 @@ pub fn failed_action(alarm: &Alarm) -> Option<&str> {
         .find(|summary| summary.starts_with(FAILED))
 }
 
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventDetail<'a> {
+    alarm_name: &'a str,
+    state: EventState<'a>,
+    previous_state: EventState<'a>,
+    configuration: EventConfiguration<'a>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventState<'a> {
+    value: String,
+    reason: &'a str,
+    reason_data: Option<&'a str>,
+    timestamp: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventConfiguration<'a> {
+    description: Option<&'a str>,
+    metrics: Vec<EventQuery>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventQuery {
+    id: String,
+    return_data: bool,
+    metric_stat: Option<EventStat>,
+    expression: Option<String>,
+    label: Option<String>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventStat {
+    metric: EventMetric,
+    period: Option<i64>,
+    stat: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct EventMetric {
+    namespace: Option<String>,
+    name: Option<String>,
+    dimensions: BTreeMap<String, String>,
+}
+
+impl<'a> From<&'a AlarmStatus> for EventState<'a> {
+    fn from(status: &'a AlarmStatus) -> Self {
+        Self {
+            value: status.state_value.to_string(),
+            reason: &status.state_reason,
+            reason_data: status.state_reason_data.as_deref(),
+            timestamp: time_text(status.state_transitioned_timestamp),
+        }
+    }
+}
+
+impl From<MetricStat> for EventStat {
+    fn from(given: MetricStat) -> Self {
+        let dimensions = given.metric.dimensions.into_iter();
+        let metric = EventMetric {
+            namespace: given.metric.namespace,
+            name: given.metric.metric_name,
+            dimensions: dimensions.map(|one| (one.name, one.value)).collect(),
+        };
+        Self {
+            metric,
+            period: given.period,
+            stat: given.stat,
+        }
+    }
+}
+
+/// The condition of an alarm, in the message to a topic.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct Trigger<'a> {
+    metric_name: Option<&'a str>,
+    namespace: Option<&'a str>,
+    statistic_type: &'static str,
+    statistic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    extended_statistic: Option<&'a str>,
+    unit: Option<&'a str>,
+    period: i64,
+    dimensions: Vec<TriggerDimension<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    metrics: Option<Value>,
+    evaluation_periods: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    datapoints_to_alarm: Option<i64>,
+    comparison_operator: &'static str,
+    threshold: f64,
+    treat_missing_data: &'static str,
+    evaluate_low_sample_count_percentile: &'static str,
+}
+
+#[derive(Serialize)]
+struct TriggerDimension<'a> {
+    name: &'a str,
+    value: &'a str,
+}
+
 fn time_text(epoch_s: f64) -> String {
     format!("{:.3}", timestamp(time_of(epoch_s))).replace('Z', "+0000")
 }
@@ -181,23 +290,33 @@ impl AlarmChange {
 
     fn message(&self, cx: &Context<'_>) -> Value {
         let (alarm, condition) = (&self.alarm, &self.alarm.condition);
-        let mut trigger = json!({
-                    "MetricName": alarm.metric_name, "Namespace": alarm.namespace, "StatisticType": "Statistic", "Unit": alarm.unit, "Period": alarm.period_s(),
-                    "Statistic": alarm.statistic.map(|it| it.as_str().replace("Count", "_Count").to_uppercase()),
-                    "Dimensions": Value::from_iter(alarm.dimensions.iter().map(|it| json!({"name": it.name, "value": it.value}))),
-                    "EvaluationPeriods": condition.evaluation_periods, "ComparisonOperator": condition.comparison_operator, "Threshold": condition.threshold,
-                    "TreatMissingData": condition.treat_missing_data.map_or("", |it| it.as_str()), "EvaluateLowSampleCountPercentile": "",
+        let dimensions = alarm.dimensions.iter().map(|one| TriggerDimension {
+            name: &one.name,
+            value: &one.value,
         });
-        if let Some(percentile) = &alarm.extended_statistic {
-            trigger["StatisticType"] = "ExtendedStatistic".into();
-            trigger["ExtendedStatistic"] = percentile.as_str().into();
-        }
-        if alarm.metrics.is_some() {
-            trigger["Metrics"] = without_nulls(&alarm.metrics);
-        }
-        if let Some(count) = condition.datapoints_to_alarm {
-            trigger["DatapointsToAlarm"] = count.into();
-        }
+        let trigger = Trigger {
+            metric_name: alarm.metric_name.as_deref(),
+            namespace: alarm.namespace.as_deref(),
+            statistic_type: if alarm.extended_statistic.is_some() {
+                "ExtendedStatistic"
+            } else {
+                "Statistic"
+            },
+            statistic: alarm
+                .statistic
+                .map(|one| one.as_str().replace("Count", "_Count").to_uppercase()),
+            extended_statistic: alarm.extended_statistic.as_deref(),
+            unit: alarm.unit.as_deref(),
+            period: alarm.period_s(),
+            dimensions: dimensions.collect(),
+            metrics: alarm.metrics.as_ref().map(without_nulls),
+            evaluation_periods: condition.evaluation_periods,
+            datapoints_to_alarm: condition.datapoints_to_alarm,
+            comparison_operator: condition.comparison_operator.as_str(),
+            threshold: condition.threshold,
+            treat_missing_data: condition.treat_missing_data.map_or("", |one| one.as_str()),
+            evaluate_low_sample_count_percentile: "",
+        };
         json!({
                     "AlarmName": alarm.alarm_name, "AlarmDescription": alarm.alarm_description, "AlarmArn": alarm.alarm_arn, "AWSAccountId": cx.arn_scope.account,
                     "AlarmConfigurationUpdatedTimestamp": time_text(alarm.alarm_configuration_updated_timestamp), "Region": cx.arn_scope.region,
@@ -209,22 +328,34 @@ impl AlarmChange {
 
     fn event(&self, cx: &Context<'_>, id: &str) -> Value {
         let alarm = &self.alarm;
-        let state = |it: &AlarmStatus| json!({"value": it.state_value, "reason": it.state_reason, "reasonData": it.state_reason_data, "timestamp": time_text(it.state_transitioned_timestamp)});
-        let queries = alarm.queries().into_iter().map(|query| {
-let stat = query.metric_stat.map(|quorate_resources::cloudwatch::MetricStat { metric, period, stat, .. }| {
-let dimensions = BTreeMap::from_iter(metric.dimensions.iter().map(|it| (&it.name, &it.value)));
-json!({"metric": {"namespace": metric.namespace, "name": metric.metric_name, "dimensions": dimensions}, "period": period, "stat": stat})
-});
-let id = if alarm.metrics.is_some() { query.id } else { derived_uuid(&alarm.alarm_arn) };
-json!({"id": id, "returnData": query.return_data != Some(false), "metricStat": stat, "expression": query.expression, "label": query.label})
-});
-        without_nulls(&json!({
-                    "version": "0", "id": id, "detail-type": "CloudWatch Alarm State Change", "source": "aws.cloudwatch", "account": cx.arn_scope.account,
-                    "time": format!("{:.0}", timestamp(time_of(alarm.status.state_transitioned_timestamp))), "region": cx.arn_scope.region, "resources": [alarm.alarm_arn],
-                    "detail": {
-                        "alarmName": alarm.alarm_name, "state": state(&alarm.status), "previousState": state(&self.before),
-                        "configuration": {"description": alarm.alarm_description, "metrics": Vec::from_iter(queries)},
-                    },
-        }))
+        let queries = alarm.queries().into_iter().map(|query| EventQuery {
+            id: if alarm.metrics.is_some() {
+                query.id
+            } else {
+                derived_uuid(&alarm.alarm_arn)
+            },
+            return_data: query.return_data != Some(false),
+            metric_stat: query.metric_stat.map(EventStat::from),
+            expression: query.expression,
+            label: query.label,
+        });
+        let detail = EventDetail {
+            alarm_name: &alarm.alarm_name,
+            state: (&alarm.status).into(),
+            previous_state: (&self.before).into(),
+            configuration: EventConfiguration {
+                description: alarm.alarm_description.as_deref(),
+                metrics: queries.collect(),
+            },
+        };
+        let event = Envelope {
+            id,
+            detail_type: "CloudWatch Alarm State Change",
+            source: "aws.cloudwatch",
+            at: time_of(alarm.status.state_transitioned_timestamp),
+            resource: &alarm.alarm_arn,
+            detail: without_nulls(&detail),
+        };
+        event.render(cx.arn_scope)
     }
 }

@@ -7,6 +7,7 @@ use quorate_services_base::context::Context;
 use quorate_services_base::records::{Changes, Record};
 use quorate_services_base::request::{Given as _, check_json, derived_id, error};
 use quorate_services_base::tags::pairs;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::rows::*;
@@ -225,16 +226,44 @@ pub(super) fn delete_policy(
     change(cx, &request.file_system_id, changes, |it| it.policy = None)
 }
 
+/// What is read of a file system's policy.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct SharePolicy {
+    statement: OneOrMany<Statement>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+struct Statement {
+    effect: String,
+    principal: Value,
+    action: Value,
+    condition: Value,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum OneOrMany<T> {
+    Many(Vec<T>),
+    One(T),
+}
+
 /// Whether a policy withholds any access from any client.
 fn restricts(text: &str) -> bool {
-    let policy: Value = serde_json::from_str(text).unwrap_or_default();
+    let statements = match serde_json::from_str::<SharePolicy>(text).map(|policy| policy.statement)
+    {
+        Ok(OneOrMany::Many(all)) => all,
+        Ok(OneOrMany::One(one)) => vec![one],
+        Err(_) => return true,
+    };
     let listed = |value: &Value| {
         value
             .as_array()
             .cloned()
             .unwrap_or_else(|| vec![value.clone()])
     };
-    let statements = listed(&policy["Statement"]);
+
     let allows = |action: &str| {
         let names = [
             "*".to_owned(),
@@ -243,17 +272,20 @@ fn restricts(text: &str) -> bool {
             format!("elasticfilesystem:{action}"),
         ];
         statements.iter().any(|statement| {
-            let principal = statement["Principal"]
+            let principal = statement
+                .principal
                 .get("AWS")
-                .unwrap_or(&statement["Principal"]);
-            statement["Condition"].is_null()
+                .unwrap_or(&statement.principal);
+            statement.condition.is_null()
                 && listed(principal).iter().any(|it| it == "*")
-                && listed(&statement["Action"])
+                && listed(&statement.action)
                     .iter()
                     .any(|it| names.iter().any(|name| it == name))
         })
     };
-    statements.iter().any(|it| it["Effect"] != "Allow")
+    statements
+        .iter()
+        .any(|statement| statement.effect != "Allow")
         || !["ClientMount", "ClientWrite", "ClientRootAccess"]
             .into_iter()
             .all(allows)

@@ -169,8 +169,8 @@ struct ImageConfig {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Declared {
-    volumes: BTreeMap<String, Value>,
-    exposed_ports: BTreeMap<String, Value>,
+    volumes: BTreeMap<String, Descriptor>,
+    exposed_ports: BTreeMap<String, Descriptor>,
 }
 
 #[derive(Default, Deserialize)]
@@ -186,6 +186,24 @@ impl ImageConfig {
             .and_then(quorate_operations::read)
             .unwrap_or_default()
     }
+}
+
+/// A blob, as a manifest names it.
+#[derive(Clone, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Descriptor {
+    media_type: String,
+    digest: String,
+    size: u64,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NewManifest {
+    schema_version: u8,
+    media_type: &'static str,
+    config: Descriptor,
+    layers: Vec<Descriptor>,
 }
 
 fn next_piece(content: &mut impl Read) -> io::Result<Option<Bytes>> {
@@ -306,18 +324,24 @@ impl<'a> Remote<'a> {
 
     async fn send_manifest(
         &self,
-        config: Value,
-        layers: Vec<Value>,
+        config: Descriptor,
+        layers: Vec<Descriptor>,
         tag: &str,
     ) -> Result<Digest, Failure> {
-        let manifest = Bytes::from(json!({"schemaVersion": 2, "mediaType": OCI_MANIFEST, "config": config, "layers": layers}).to_string());
+        let manifest = NewManifest {
+            schema_version: 2,
+            media_type: OCI_MANIFEST,
+            config,
+            layers,
+        };
+        let manifest = Bytes::from(quorate_resources::without_nulls(&manifest).to_string());
         self.request(Method::PUT, &format!("manifests/{tag}"), manifest.clone())
             .await?;
         Ok(sha256(&manifest))
     }
 
     /// The descriptors of layers that a node can serve, by their uncompressed digest.
-    async fn known_layers(&self) -> Result<BTreeMap<String, Value>, Failure> {
+    async fn known_layers(&self) -> Result<BTreeMap<String, Descriptor>, Failure> {
         let request = admin::ListImageSummaries {
             repository_name: self.repository.to_owned(),
             max_results: Some(COMPARED_IMAGES as u64),
@@ -365,7 +389,14 @@ impl<'a> Remote<'a> {
                         .await
                         .is_ok()
                 {
-                    known.insert(id, json!({"mediaType": format!("{LAYER}+gzip"), "digest": layer.digest, "size": layer.size}));
+                    known.insert(
+                        id,
+                        Descriptor {
+                            media_type: format!("{LAYER}+gzip"),
+                            digest: layer.digest.to_string(),
+                            size: layer.size,
+                        },
+                    );
                 }
             }
         }
@@ -405,7 +436,7 @@ impl<'a> Remote<'a> {
         label: &str,
         media_type: &str,
         mut content: impl Read + Seek,
-    ) -> Result<Value, Failure> {
+    ) -> Result<Descriptor, Failure> {
         let mut hasher = Sha256::new();
         content.rewind()?;
         while let Some(piece) = next_piece(&mut content)? {
@@ -440,6 +471,10 @@ impl<'a> Remote<'a> {
         } else if !label.is_empty() {
             progress(&format!("{label}: already there"), true);
         }
-        Ok(json!({"mediaType": media_type, "digest": digest, "size": size}))
+        Ok(Descriptor {
+            media_type: media_type.to_owned(),
+            digest: digest.to_string(),
+            size,
+        })
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_resources::extensions::REQUIRE_MOUNTS_LABEL;
 use quorate_resources::profile::{self, PIN_LABEL};
 use quorate_resources::task_definition::TaskDefinition;
+use serde::Deserialize;
 use serde_json::Value;
 
 pub(super) const CONTAINERS: &str = "containerDefinitions";
@@ -43,17 +44,24 @@ fn is_nested(path: &[String]) -> bool {
     }
 }
 
+/// The members that identify an item in the lists of a task definition.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ItemKeys {
+    container_port: Option<i64>,
+    container_port_range: Option<String>,
+    protocol: Option<String>,
+    container_path: Option<String>,
+    name: Option<String>,
+}
+
 fn key_of(item: &Value) -> String {
-    match item
-        .get("containerPort")
-        .or_else(|| item.get("containerPortRange"))
-    {
-        Some(port) => format!("{port}/{}", item["protocol"].as_str().unwrap_or("tcp")),
-        None => item["containerPath"]
-            .as_str()
-            .or(item["name"].as_str())
-            .unwrap_or_default()
-            .to_owned(),
+    let keys = ItemKeys::deserialize(item).unwrap_or_default();
+    let protocol = keys.protocol.as_deref().unwrap_or("tcp");
+    match (keys.container_port, keys.container_port_range) {
+        (Some(port), _) => format!("{port}/{protocol}"),
+        (None, Some(range)) => format!("{range:?}/{protocol}"),
+        (None, None) => keys.container_path.or(keys.name).unwrap_or_default(),
     }
 }
 
@@ -220,12 +228,9 @@ fn shown(path: &[String], value: &Value, values: Values) -> Option<String> {
         Value::String(text) => Some(format!("{text:.200}")),
         Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
         _ => {
-            let mode = if value["readOnly"] == true {
-                " (read-only)"
-            } else {
-                ""
-            };
-            Some(format!("{}{mode}", value["sourceVolume"].as_str()?))
+            let mount = quorate_resources::task_definition::MountPoint::deserialize(value).ok()?;
+            let mode = if mount.read_only { " (read-only)" } else { "" };
+            (!mount.source_volume.is_empty()).then(|| format!("{}{mode}", mount.source_volume))
         }
     }
 }

@@ -4,7 +4,7 @@ use quorate_core::documents::Tag;
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
 use quorate_core::{ArnScope, State};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// A capacity provider in a response.
@@ -68,26 +68,45 @@ impl ProviderJson {
     }
 }
 
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct GroupProvider {
+    managed_scaling: ManagedScaling,
+    managed_draining: Option<String>,
+    managed_termination_protection: Option<String>,
+    #[serde(flatten)]
+    others: serde_json::Map<String, Value>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+struct ManagedScaling {
+    status: Option<String>,
+    target_capacity: Option<i64>,
+    minimum_scaling_step_size: Option<i64>,
+    maximum_scaling_step_size: Option<i64>,
+    instance_warmup_period: Option<i64>,
+}
+
 /// Fills in the default values.
-fn with_defaults(mut group: Value) -> Value {
-    let is_managed = group["managedScaling"]["status"] == "ENABLED";
-    let defaults = match is_managed {
-        true => {
-            json!({"targetCapacity": 100, "minimumScalingStepSize": 1, "maximumScalingStepSize": 10_000, "instanceWarmupPeriod": 300})
-        }
-        false => json!({"status": "DISABLED"}),
+fn with_defaults(group: Value) -> Value {
+    let Ok(mut typed) = GroupProvider::deserialize(&group) else {
+        return group;
     };
-    let fill = |object: &mut Value, defaults: Value| {
-        for (member, value) in defaults.as_object().into_iter().flatten() {
-            if object[member].is_null() {
-                object[member] = value.clone();
-            }
-        }
-    };
-    fill(&mut group["managedScaling"], defaults);
-    fill(
-        &mut group,
-        json!({"managedDraining": if is_managed { "ENABLED" } else { "DISABLED" }, "managedTerminationProtection": "DISABLED"}),
-    );
-    group
+    let scaling = &mut typed.managed_scaling;
+    let status = scaling
+        .status
+        .get_or_insert_with(|| "DISABLED".to_owned())
+        .clone();
+    if status == "ENABLED" {
+        scaling.target_capacity.get_or_insert(100);
+        scaling.minimum_scaling_step_size.get_or_insert(1);
+        scaling.maximum_scaling_step_size.get_or_insert(10_000);
+        scaling.instance_warmup_period.get_or_insert(300);
+    }
+    typed.managed_draining.get_or_insert(status);
+    typed
+        .managed_termination_protection
+        .get_or_insert_with(|| "DISABLED".to_owned());
+    quorate_resources::without_nulls(&typed)
 }

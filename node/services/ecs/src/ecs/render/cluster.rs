@@ -73,7 +73,7 @@ impl<'a> ClusterJson<'a> {
             settings: if include.settings {
                 settings(&mut document)
             } else {
-                json!([])
+                Value::Array(Vec::new())
             },
             configuration: document
                 .remove("configuration")

@@ -14,7 +14,7 @@ use super::raw_object::RawObject;
 pub fn definition<'a>(arn_scope: &ArnScope, definition: &'a RegisteredDefinition) -> RawObject<'a> {
     let (mut shown, spec) = (RawObject::of(&definition.document), &definition.spec);
     for list in ["volumes", "placementConstraints"] {
-        shown.fill(list, json!([]));
+        shown.fill(list, Value::Array(Vec::new()));
     }
     shown.change_each("containerDefinitions", |container| {
         fill_container(container, spec.network_mode);
@@ -59,7 +59,7 @@ fn fill_container(container: &mut RawObject<'_>, mode: NetworkMode) {
         "systemControls",
     ];
     for list in lists {
-        container.fill(list, json!([]));
+        container.fill(list, Value::Array(Vec::new()));
     }
     container.change_each("portMappings", |port| fill_port(port, mode));
     container.change("healthCheck", |check| {

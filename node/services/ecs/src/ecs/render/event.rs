@@ -6,6 +6,8 @@ use quorate_core::events::{Event, Point, ServiceAction, What};
 use quorate_core::ids::{DeploymentId, ServiceKey, TaskSetKey};
 use quorate_core::state::{Instance, Rollout};
 use quorate_core::{ArnScope, Millis};
+use quorate_resources::without_nulls;
+use quorate_services_base::event::Envelope;
 use serde::Serialize;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -13,18 +15,47 @@ use sha2::{Digest as _, Sha256};
 use super::instance::facts;
 use super::task::TaskJson;
 
+/// The detail of an event that has no object of the API.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Notice<'a> {
+    event_type: &'a str,
+    event_name: &'a str,
+    cluster_arn: String,
+    deployment_id: Option<String>,
+    task_set_arns: Option<[String; 1]>,
+    created_at: Option<f64>,
+    updated_at: Option<f64>,
+    reason: Option<&'a str>,
+}
+
+/// The detail of an event about a task or an instance.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Changed<'a, T> {
+    #[serde(flatten)]
+    object: &'a T,
+    updated_at: f64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cluster_arn: Option<String>,
+}
+
 /// The event at `point`.
 pub fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value {
     let (detail_type, resource, mut detail) = match &event.what {
         What::Task { task, instance } => (
             "ECS Task State Change",
             arn_scope.task(&task.cluster, task.id),
-            object(&TaskJson::of(arn_scope, task, instance, false), event.at),
+            object(
+                &TaskJson::of(arn_scope, task, instance, false),
+                event.at,
+                None,
+            ),
         ),
         What::Waiting(task) => (
             "ECS Task State Change",
             arn_scope.task(&task.new.cluster, task.new.id),
-            object(&TaskJson::waiting(arn_scope, task, false), event.at),
+            object(&TaskJson::waiting(arn_scope, task, false), event.at, None),
         ),
         What::Instance(instance) => (
             "ECS Container Instance State Change",
@@ -52,27 +83,30 @@ pub fn event(arn_scope: &ArnScope, point: Point, event: &Event) -> Value {
                 || arn_scope.cluster(&fleet.cluster),
                 |name| arn_scope.provider(name),
             ),
-            json!({
-                "eventType": if fleet.name.ends_with("_FAILED") { "ERROR" } else { "INFO" },
-                "eventName": fleet.name,
-                "clusterArn": arn_scope.cluster(&fleet.cluster),
-                "createdAt": event.at.as_epoch_seconds(),
-                "reason": fleet.reason,
+            without_nulls(&Notice {
+                event_type: if fleet.name.ends_with("_FAILED") {
+                    "ERROR"
+                } else {
+                    "INFO"
+                },
+                event_name: &fleet.name,
+                cluster_arn: arn_scope.cluster(&fleet.cluster),
+                created_at: Some(event.at.as_epoch_seconds()),
+                reason: Some(&fleet.reason),
+                ..Notice::default()
             }),
         ),
     };
     write_times(&mut detail);
-    json!({
-        "version": "0",
-        "id": id(arn_scope, point),
-        "detail-type": detail_type,
-        "source": "aws.ecs",
-        "account": arn_scope.account,
-        "time": timestamp(event.at).strftime("%Y-%m-%dT%H:%M:%SZ").to_string(),
-        "region": arn_scope.region,
-        "resources": [resource],
-        "detail": detail,
-    })
+    let envelope = Envelope {
+        id: &id(arn_scope, point),
+        detail_type,
+        source: "aws.ecs",
+        at: event.at,
+        resource: &resource,
+        detail,
+    };
+    envelope.render(arn_scope)
 }
 
 /// The event's unique id, which is the same on every node.
@@ -86,36 +120,38 @@ fn id(arn_scope: &ArnScope, point: Point) -> String {
 }
 
 /// Renders the object inside an event. Events do not include tags.
-fn object(shown: &impl Serialize, at: Millis) -> Value {
-    let mut shown = serde_json::to_value(shown).expect("text keys and finite numbers");
+fn object(object: &impl Serialize, at: Millis, cluster_arn: Option<String>) -> Value {
+    let changed = Changed {
+        object,
+        updated_at: at.as_epoch_seconds(),
+        cluster_arn,
+    };
+    let mut shown = serde_json::to_value(changed).expect("text keys and finite numbers");
     if let Value::Object(members) = &mut shown {
         members.remove("tags");
     }
-    shown["updatedAt"] = at.as_epoch_seconds().into();
     shown
 }
 
 fn of_instance(arn_scope: &ArnScope, instance: &Instance, at: Millis) -> Value {
-    let mut shown = object(&facts(arn_scope, instance), at);
-    shown["clusterArn"] = arn_scope.cluster(&instance.cluster).into();
-    shown
+    let cluster_arn = arn_scope.cluster(&instance.cluster);
+    object(&facts(arn_scope, instance), at, Some(cluster_arn))
 }
 
 fn of_action(arn_scope: &ArnScope, action: &ServiceAction, at: Millis) -> Value {
-    let mut shown = json!({
-        "eventType": action.action.severity(),
-        "eventName": action.action.as_str(),
-        "clusterArn": arn_scope.cluster(&action.service.cluster),
-        "createdAt": at.as_epoch_seconds(),
+    let set = action.set.map(|id| TaskSetKey {
+        service: action.service.clone(),
+        id,
     });
-    if let Some(id) = action.set {
-        let service = action.service.clone();
-        shown["taskSetArns"] = json!([arn_scope.task_set(&TaskSetKey { service, id })]);
-    }
-    if !action.reason.is_empty() {
-        shown["reason"] = action.reason.clone().into();
-    }
-    shown
+    without_nulls(&Notice {
+        event_type: action.action.severity(),
+        event_name: action.action.as_str(),
+        cluster_arn: arn_scope.cluster(&action.service.cluster),
+        task_set_arns: set.map(|key| [arn_scope.task_set(&key)]),
+        created_at: Some(at.as_epoch_seconds()),
+        reason: Some(action.reason.as_str()).filter(|reason| !reason.is_empty()),
+        ..Notice::default()
+    })
 }
 
 fn of_deployment(
@@ -129,13 +165,14 @@ fn of_deployment(
         Rollout::InProgress | Rollout::Completed => "INFO",
         Rollout::Failed => "ERROR",
     };
-    json!({
-        "eventType": severity,
-        "eventName": format!("SERVICE_DEPLOYMENT_{}", rollout.as_str()),
-        "clusterArn": arn_scope.cluster(&service.cluster),
-        "deploymentId": id.to_string(),
-        "updatedAt": at.as_epoch_seconds(),
-        "reason": reason,
+    without_nulls(&Notice {
+        event_type: severity,
+        event_name: &format!("SERVICE_DEPLOYMENT_{}", rollout.as_str()),
+        cluster_arn: arn_scope.cluster(&service.cluster),
+        deployment_id: Some(id.to_string()),
+        updated_at: Some(at.as_epoch_seconds()),
+        reason: Some(reason),
+        ..Notice::default()
     })
 }
 

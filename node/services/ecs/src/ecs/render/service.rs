@@ -95,7 +95,7 @@ fn written<'a>(state: &'a State, arn_scope: &ArnScope, service: &'a Service) -> 
         shown.remove(member);
     }
     for member in EMPTY_LISTS {
-        shown.fill(member, json!([]));
+        shown.fill(member, Value::Array(Vec::new()));
     }
     // Clients request service deployments only if this member is present.
     shown.fill("deploymentController", json!({"type": "ECS"}));

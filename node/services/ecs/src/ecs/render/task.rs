@@ -7,7 +7,9 @@ use quorate_core::ids::TaskId;
 
 use quorate_core::state::{Container, Instance, PortBinding, Task};
 use quorate_core::{ArnScope, State};
-use quorate_services_base::ecs_state::task_interface::TaskInterface;
+use quorate_services_base::ecs_state::task_interface::{
+    Attachment, ContainerInterface, TaskInterface,
+};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
@@ -22,7 +24,7 @@ const UNENFORCED: &str = "quorate.security-group.not-enforced";
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TaskJson<'a> {
-    attachments: Vec<Value>,
+    attachments: Vec<Attachment>,
     attributes: Vec<AttributeJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     availability_zone: Option<String>,
@@ -245,7 +247,7 @@ struct ContainerJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     network_bindings: Vec<BindingJson>,
-    network_interfaces: Vec<Value>,
+    network_interfaces: Vec<ContainerInterface>,
     #[serde(skip_serializing_if = "Option::is_none")]
     managed_agents: Option<Value>,
     health_status: &'static str,
@@ -344,7 +346,10 @@ impl<'a> OverridesJson<'a> {
             }
         }
         given.insert("containerOverrides".into(), listed.into());
-        given.insert("inferenceAcceleratorOverrides".into(), json!([]));
+        given.insert(
+            "inferenceAcceleratorOverrides".into(),
+            Value::Array(Vec::new()),
+        );
         Self::Given(given)
     }
 }

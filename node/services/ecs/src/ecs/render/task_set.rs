@@ -39,7 +39,9 @@ pub(crate) fn task_set(
         shown.insert(member.into(), value);
     }
     for member in EMPTY_LISTS {
-        shown.entry(member).or_insert_with(|| json!([]));
+        shown
+            .entry(member)
+            .or_insert_with(|| Value::Array(Vec::new()));
     }
     if !set.external_id.is_empty() {
         shown.insert("externalId".into(), set.external_id.clone().into());

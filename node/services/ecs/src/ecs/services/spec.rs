@@ -305,6 +305,19 @@ impl ServiceSettings {
     }
 }
 
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Monitoring {
+    metric_configurations: Vec<MetricConfiguration>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct MetricConfiguration {
+    resolution_seconds: i64,
+    metric_names: Vec<String>,
+}
+
 /// Rejects the revision members that Quorate does not support. Empty lists and objects, which many clients send, count as unset.
 pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Result<(), Exception> {
     let says = |member: &str| match revision.get(member) {
@@ -327,12 +340,11 @@ pub(super) fn refuse_unsupported_revision(revision: &Map<String, Value>) -> Resu
         ("gatewayConnectors", says("gatewayConnectors")),
     ];
     // Both metrics always have a resolution of ten seconds, which serves either value.
-    for one in revision
-        .get("monitoring")
-        .map_or(&[][..], |it| items(&it["metricConfigurations"]))
-    {
-        if !matches!(one["resolutionSeconds"].as_u64(), Some(20 | 60))
-            || items(&one["metricNames"])
+    let monitoring: Monitoring = quorate_services_base::json::member(revision, "monitoring")?;
+    for one in monitoring.metric_configurations {
+        if !matches!(one.resolution_seconds, 20 | 60)
+            || one
+                .metric_names
                 .iter()
                 .any(|name| name != "CPUUtilization" && name != "MemoryUtilization")
         {

@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::SeriesRange;
+use quorate_resources::cloudwatch::{Metric, MetricStat};
 use quorate_resources::cloudwatch::{MetricQuery, MetricStat};
 use quorate_services_base::request::validation;
 
@@ -118,21 +119,34 @@ impl Plan {
 
     /// Checks an alarm's expression without its other queries, each of which stands for one metric.
     pub fn check_expression(text: &str) -> Result<(), Exception> {
-        let query = |value| {
-            serde_json::from_value::<MetricQuery>(value).map_err(|why| validation(why.to_string()))
+        let own = MetricQuery {
+            id: "expression".to_owned(),
+            expression: Some(text.to_owned()),
+            ..MetricQuery::default()
         };
-        let own = query(serde_json::json!({"Id": "expression", "Expression": text}))?;
         let mut names = Vec::new();
         Self::new(&[])?.expression_of(&own, &mut names)?;
-        let stat = serde_json::json!({"Metric": {"Namespace": "n", "MetricName": "m"}, "Period": 60, "Stat": "Sum"});
+        let stat = MetricStat {
+            metric: Metric {
+                namespace: Some("n".to_owned()),
+                metric_name: Some("m".to_owned()),
+                dimensions: Vec::new(),
+            },
+            period: Some(60),
+            stat: "Sum".to_owned(),
+            unit: None,
+        };
         let mut queries = vec![own];
         for name in BTreeSet::from_iter(names)
             .into_iter()
             .chain(["anyOtherMetric".to_owned()])
         {
-            queries.push(query(
-                serde_json::json!({"Id": name, "MetricStat": stat, "ReturnData": false}),
-            )?);
+            queries.push(MetricQuery {
+                id: name,
+                metric_stat: Some(stat.clone()),
+                return_data: Some(false),
+                ..MetricQuery::default()
+            });
         }
         Self::new(&queries)?.check_cost(1)
     }

@@ -1,13 +1,14 @@
-//! Property tests of the state machine on random logs. A failure prints a minimal log, which should be turned into a golden script.
+//! Property tests of core. This file tests the state machine on the random logs of `world`. `fleet` and `rebalancing` test the
+//! scheduler on a `model` of a cluster. A failure prints a minimal case, which should be turned into a golden script.
 #![allow(clippy::unwrap_used)]
 
-#[path = "properties/capacity.rs"]
 mod capacity;
-#[path = "properties/events.rs"]
 mod events;
-#[path = "properties/placement.rs"]
+mod fleet;
+mod model;
 mod placement;
 mod reader;
+mod rebalancing;
 mod world;
 
 use std::collections::BTreeMap;

@@ -11,6 +11,7 @@ use quorate_core::state::{DesiredStatus, StopCode, Task};
 use quorate_core::{Command, Entry, Forecast, Item, Liveness, Policy, State, explain, forecast};
 
 use super::{Action, Fleet, key};
+use crate::model::Model;
 
 /// The length of a time step.
 const STEP_MS: u64 = 500;
@@ -32,18 +33,6 @@ pub(crate) enum PlannedChange {
 type Moves = BTreeMap<(String, InstanceId, &'static str), u64>;
 
 impl Fleet {
-    pub(super) fn liveness(&self) -> Liveness {
-        let silence = |instance| {
-            let since = self.silent.get(instance);
-            since.map_or(0, |at| self.now.since_ms(*at))
-        };
-        let all = self.state.instances();
-        Liveness {
-            office_ms: u64::MAX,
-            silent_ms: all.map(|one| (one.id, silence(&one.id))).collect(),
-        }
-    }
-
     /// Checks that the forecast of a change matches its actual effect.
     pub(crate) fn check_forecast(
         &mut self,
@@ -51,13 +40,20 @@ impl Fleet {
     ) -> Result<(), TestCaseError> {
         let cluster = ClusterName::default_cluster();
         let change = self.change(planned_change);
-        let mut mint = self.mint.clone();
+        let mut mint = self.model.mint.clone();
         let policy = Policy::default();
-        let predicted = forecast(&self.state, &cluster, &change, &policy, self.now, &mut mint);
+        let predicted = forecast(
+            &self.model.state,
+            &cluster,
+            &change,
+            &policy,
+            self.model.now,
+            &mut mint,
+        );
         let Ok(predicted) = predicted else {
             let all_done = change
                 .into_iter()
-                .all(|command| self.apply(command).is_ok());
+                .all(|command| self.model.apply(command).is_ok());
             prop_assert!(!all_done, "only the forecast was rejected: {:?}", predicted);
             return Ok(());
         };
@@ -77,7 +73,7 @@ impl Fleet {
             }],
             PlannedChange::Lose(numbers) => {
                 let cut_off = |number| {
-                    let instance = self.state.instance(&id(number)).unwrap();
+                    let instance = self.model.state.instance(&id(number)).unwrap();
                     Command::Disconnect {
                         instance: instance.id,
                         session: instance.session,
@@ -91,29 +87,31 @@ impl Fleet {
 
     /// Applies the change, and returns all moves until the fleet is stable.
     fn run_change(&mut self, change: Vec<Command>) -> Result<Moves, TestCaseError> {
-        let (mut gone, began_at) = (Vec::new(), self.now);
+        let (mut gone, began_at) = (Vec::new(), self.model.now);
         for command in change {
             if let Command::Disconnect { instance, .. } = &command {
                 gone.push(*instance);
-                self.silent.insert(*instance, self.now);
+                self.model.silent.insert(*instance, self.model.now);
             }
-            self.must(command);
+            self.model.must(command);
         }
-        let (mut moves, mut moved_at) = (Moves::new(), self.now);
+        let (mut moves, mut moved_at) = (Moves::new(), self.model.now);
         for step in 1_u64.. {
-            let before = self.state.clone();
+            let before = self.model.state.clone();
             self.lead()?;
-            if self.now.since_ms(began_at) >= Policy::default().lost_after_ms && !gone.is_empty() {
+            if self.model.now.since_ms(began_at) >= Policy::default().lost_after_ms
+                && !gone.is_empty()
+            {
                 self.give_up(&std::mem::take(&mut gone));
                 self.lead()?;
             }
-            if note(&before, &self.state, &mut moves) {
-                moved_at = self.now;
+            if note(&before, &self.model.state, &mut moves) {
+                moved_at = self.model.now;
             }
-            if self.now.since_ms(moved_at) > STILL_MS {
+            if self.model.now.since_ms(moved_at) > STILL_MS {
                 break;
             }
-            self.now = self.now.plus_ms(STEP_MS);
+            self.model.now = self.model.now.plus_ms(STEP_MS);
             if step.is_multiple_of(2) {
                 self.go_on(u64::MAX);
             }
@@ -125,12 +123,13 @@ impl Fleet {
     fn give_up(&mut self, gone: &[InstanceId]) {
         for &instance in gone {
             if self
+                .model
                 .state
                 .live_tasks_on(&instance)
                 .any(|task| task.lost_at.is_none())
             {
-                let session = self.state.instance(&instance).unwrap().session;
-                self.must(Command::LoseInstance { instance, session });
+                let session = self.model.state.instance(&instance).unwrap().session;
+                self.model.must(Command::LoseInstance { instance, session });
             }
         }
     }
@@ -139,42 +138,7 @@ impl Fleet {
     fn check_final_counts(&self, predicted: &Forecast) -> Result<(), TestCaseError> {
         for service in [0, 1].map(key) {
             let runs = |state: &State| state.live_tasks_of(&service).count();
-            prop_assert_eq!(runs(&self.state), runs(&predicted.state));
-        }
-        Ok(())
-    }
-
-    /// Checks that the explanation of each started task matches its actual instance.
-    pub(super) fn is_explained(
-        &self,
-        before: &State,
-        command: &Command,
-    ) -> Result<(), TestCaseError> {
-        let index = self.state.applied_index();
-        let entry = Entry {
-            at: self.now,
-            items: vec![Item {
-                request: quorate_core::ids::RequestId::from_u128(0),
-                command: command.clone(),
-                by: None,
-            }],
-        };
-        for new in explain::started(command) {
-            let predicted = explain::decided(before, index, &entry, &new.id).unwrap();
-            let key = self.state.task(&new.id).and_then(Task::service_key);
-            let service = key.and_then(|key| self.state.service(&key)).unwrap();
-            let fits = |row: &quorate_core::placement::Row| {
-                row.instance == new.instance && row.verdict.is_ok()
-            };
-            let is_there = match service.spec.scheduling {
-                Scheduling::Replica => {
-                    predicted.why.winner.map(|winner| winner.instance) == Some(new.instance)
-                }
-                Scheduling::Daemon => predicted.why.rows.iter().any(fits),
-            };
-            prop_assert!(is_there, "{} on {}: {:?}", new.id, new.instance, predicted);
-            let task = self.state.task(&new.id).unwrap();
-            prop_assert!(explain::again(&self.state, task).is_some());
+            prop_assert_eq!(runs(&self.model.state), runs(&predicted.state));
         }
         Ok(())
     }
@@ -238,4 +202,39 @@ pub(crate) fn planned_change() -> impl Strategy<Value = PlannedChange> {
         1 => some.prop_map(PlannedChange::Lose),
         2 => want,
     ]
+}
+
+/// Checks that the explanation of each started task matches its actual instance.
+pub(super) fn is_explained(
+    model: &Model,
+    before: &State,
+    command: &Command,
+) -> Result<(), TestCaseError> {
+    let index = model.state.applied_index();
+    let entry = Entry {
+        at: model.now,
+        items: vec![Item {
+            request: quorate_core::ids::RequestId::from_u128(0),
+            command: command.clone(),
+            by: None,
+        }],
+    };
+    for new in explain::started(command) {
+        let predicted = explain::decided(before, index, &entry, &new.id).unwrap();
+        let key = model.state.task(&new.id).and_then(Task::service_key);
+        let service = key.and_then(|key| model.state.service(&key)).unwrap();
+        let fits = |row: &quorate_core::placement::Row| {
+            row.instance == new.instance && row.verdict.is_ok()
+        };
+        let is_there = match service.spec.scheduling {
+            Scheduling::Replica => {
+                predicted.why.winner.map(|winner| winner.instance) == Some(new.instance)
+            }
+            Scheduling::Daemon => predicted.why.rows.iter().any(fits),
+        };
+        prop_assert!(is_there, "{} on {}: {:?}", new.id, new.instance, predicted);
+        let task = model.state.task(&new.id).unwrap();
+        prop_assert!(explain::again(&model.state, task).is_some());
+    }
+    Ok(())
 }

@@ -10,7 +10,7 @@ use quorate_core::ids::{DefinitionId, DeploymentId, ServiceKey, TaskSetKey};
 use quorate_core::state::{Service, Stability, Task, TaskSet, TaskStatus};
 use quorate_core::{Command, State};
 
-use super::checker::is_healthy;
+use crate::model::is_healthy;
 
 /// A change to the task sets. `which` is an index into the existing sets.
 #[derive(Clone, Debug)]

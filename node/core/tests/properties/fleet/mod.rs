@@ -1,8 +1,9 @@
 //! A simulated fleet of four instances and three services. Random actions change it, and the leader reconciles after each action.
 
 mod checker;
-pub(crate) mod forecasts;
+mod forecasts;
 mod sets;
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use quorate_core::{
     Command, Entry, IdGenerator, Item, Millis, Outcome, Policy, State, apply, reconcile,
 };
 
-use crate::reader::Reader;
+use crate::model::{self, Model, definition};
 use sets::{Move, any_move};
 
 const INSTANCES: u128 = 4;
@@ -101,16 +102,10 @@ pub(crate) fn action() -> impl Strategy<Value = Action> {
 
 /// The fleet.
 pub(crate) struct Fleet {
-    pub(crate) state: State,
-    now: Millis,
-    mint: IdGenerator,
+    model: Model,
     deployments: u64,
     /// The memory of each instance.
     memory_mib: u64,
-    /// The silent instances, each with the start of its silence.
-    silent: BTreeMap<InstanceId, Millis>,
-    /// Checks all emitted events.
-    reader: Reader,
 }
 
 fn key(service: u8) -> ServiceKey {
@@ -135,70 +130,18 @@ fn hooks(percent: (u64, u64), desired: u64) -> Vec<PauseHook> {
     }
 }
 
-fn definition(revision: u64) -> DefinitionId {
-    DefinitionId {
-        family: "web".parse().unwrap(),
-        revision,
-    }
-}
-
 impl Fleet {
     /// Creates a fleet with `memory_mib` per instance. With little memory, some tasks cannot be placed.
     pub(crate) fn new(memory_mib: u64) -> Self {
         let mut fleet = Self {
-            state: State::at_version(quorate_core::StateVersion::NEWEST),
-            now: Millis(1000),
-            mint: IdGenerator::counting(0),
+            model: Model::new(Policy::default()),
             deployments: 0,
             memory_mib,
-            silent: BTreeMap::new(),
-            reader: Reader::default(),
         };
-        fleet.must(Command::CreateCluster {
-            name: ClusterName::default_cluster(),
-            tags: Vec::new(),
-            document: Document::default(),
-            capacity: Capacity::default(),
-        });
-        for memory_mib in [100, 150] {
-            let spec = DefinitionSpec {
-                cpu_units: 10,
-                memory_mib,
-                ..DefinitionSpec::default()
-            };
-            fleet.must(Command::RegisterDefinition {
-                family: "web".parse().unwrap(),
-                document: Document::default(),
-                spec: Arc::new(spec),
-                tags: Vec::new(),
-                registered_by: String::new(),
-                owner: None,
-            });
-        }
+        fleet.model.define(10, 100);
+        fleet.model.define(10, 150);
         (1..=INSTANCES).for_each(|number| fleet.register(number));
         fleet
-    }
-
-    fn apply(&mut self, command: Command) -> Outcome {
-        let request: RequestId = self.mint.request();
-        let entry = Entry {
-            at: self.now,
-            items: vec![Item {
-                request,
-                command,
-                by: None,
-            }],
-        };
-        let index = self.state.applied_index() + 1;
-        let mut applied = apply(&mut self.state, index, &entry);
-        assert_eq!(self.state.check(), []);
-        self.reader.consume(&applied.events, &self.state);
-        applied.outcomes.remove(0)
-    }
-
-    fn must(&mut self, command: Command) {
-        let outcome = self.apply(command.clone());
-        assert!(outcome.is_ok(), "{command:?}: {outcome:?}");
     }
 
     /// Performs an action, and then reconciles until no command is due.
@@ -207,7 +150,7 @@ impl Fleet {
             Action::Want { .. } => self.want(action),
             Action::Sets(ref wanted) => self.go_on_with_sets(wanted),
             Action::Delete { service } => {
-                let _ = self.apply(Command::DeleteService {
+                let _ = self.model.apply(Command::DeleteService {
                     service: key(service),
                     force: true,
                 });
@@ -223,7 +166,7 @@ impl Fleet {
                 is_draining,
             } => {
                 let instances = vec![InstanceId::from_u128(instance)];
-                self.must(Command::SetDraining {
+                self.model.must(Command::SetDraining {
                     instances,
                     is_draining,
                 });
@@ -232,12 +175,12 @@ impl Fleet {
             Action::Register { instance } => self.register(instance),
             Action::Protect { which } => {
                 let tasks = self.some(which).iter().map(|task| task.id).collect();
-                self.must(Command::ProtectTasks {
+                self.model.must(Command::ProtectTasks {
                     tasks,
                     for_ms: Some(60_000),
                 });
             }
-            Action::Wait { ms } => self.now = self.now.plus_ms(ms),
+            Action::Wait { ms } => self.model.now = self.model.now.plus_ms(ms),
             Action::Outrun { which } => self.outrun(which)?,
             Action::AllWell => {
                 (1..=INSTANCES).for_each(|number| self.register(number));
@@ -252,45 +195,28 @@ impl Fleet {
         for number in 1..=INSTANCES {
             self.register(number);
         }
-        self.must(Command::SetDraining {
+        self.model.must(Command::SetDraining {
             instances: (1..=INSTANCES).map(InstanceId::from_u128).collect(),
             is_draining: false,
         });
     }
 
     fn lead(&mut self) -> Result<(), TestCaseError> {
-        for round in 0.. {
-            prop_assert!(round < 60, "reconciliation does not converge");
-            let due = self.due();
-            if due.is_empty() {
-                return Ok(());
-            }
-            for command in due {
-                let before = self.state.clone();
-                let outcome = self.apply(command.clone());
-                prop_assert!(outcome.is_ok(), "{:?}: {:?}", command, outcome);
-                checker::check(&before, &self.state, &command)?;
-                self.is_explained(&before, &command)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn due(&mut self) -> Vec<Command> {
-        let liveness = self.liveness();
-        let policy = Policy::default();
-        reconcile(&self.state, &liveness, &policy, self.now, &mut self.mint)
+        self.model.lead(60, |model, before, command| {
+            checker::check(before, &model.state, command)?;
+            forecasts::is_explained(model, before, command)
+        })
     }
 
     /// Applies stale commands, which must either be rejected or be harmless.
     fn outrun(&mut self, which: u64) -> Result<(), TestCaseError> {
-        self.now = self.now.plus_ms(500);
-        let due = self.due();
+        self.model.now = self.model.now.plus_ms(500);
+        let due = self.model.due();
         self.break_some(which);
         for command in due {
-            let before = self.state.clone();
-            if self.apply(command.clone()).is_ok() {
-                checker::check(&before, &self.state, &command)?;
+            let before = self.model.state.clone();
+            if self.model.apply(command.clone()).is_ok() {
+                checker::check(&before, &self.model.state, &command)?;
             }
         }
         Ok(())
@@ -298,7 +224,7 @@ impl Fleet {
 
     fn want(&mut self, action: &Action) {
         if let Some(command) = self.wanted(action) {
-            let _ = self.apply(command);
+            let _ = self.model.apply(command);
         }
     }
 
@@ -343,6 +269,7 @@ impl Fleet {
             ..ServiceSpec::default()
         };
         let active = self
+            .model
             .state
             .service(&key)
             .filter(|one| one.status == ServiceStatus::Active);
@@ -358,48 +285,30 @@ impl Fleet {
                 spec,
                 deploy,
             })),
-            None => Command::CreateService(Box::new(NewService {
-                key,
-                document,
-                spec,
-                deploy,
-                tags: Vec::new(),
-                created_by: String::new(),
-                fingerprint: [0; 32],
-                token: None,
-            })),
+            None => model::create_service(key, spec, deploy),
         })
     }
 
     fn deployment(&mut self) -> NewDeployment {
         self.deployments += 1;
-        NewDeployment {
-            id: DeploymentId(self.deployments),
-            document: Document::default(),
-            spec: RevisionSpec {
-                balancing: Default::default(),
-                definition: definition(1 + self.deployments % 2),
-                launch_type: "EXTERNAL".into(),
-                strategy: Vec::new(),
-            },
-        }
+        model::deployment(DeploymentId(self.deployments), 1 + self.deployments % 2)
     }
 
     fn go_on_with_sets(&mut self, wanted: &Move) {
-        let Some(service) = self.state.service(&key(EXTERNAL)).cloned() else {
+        let Some(service) = self.model.state.service(&key(EXTERNAL)).cloned() else {
             return;
         };
         self.deployments += 1;
         let revision = definition(1 + self.deployments % 2);
         if let Some(command) = sets::command(&service, wanted, self.deployments, revision) {
-            let _ = self.apply(command);
+            let _ = self.model.apply(command);
         }
     }
 
     fn stop_deployment(&mut self, service: u8, is_rollback: bool) {
-        let newest = self.state.deployments_of(&key(service)).next();
+        let newest = self.model.state.deployments_of(&key(service)).next();
         if let Some(deployment) = newest.map(|one| one.id) {
-            let _ = self.apply(Command::StopDeployment {
+            let _ = self.model.apply(Command::StopDeployment {
                 deployment,
                 is_rollback,
             });
@@ -409,90 +318,50 @@ impl Fleet {
     /// The live tasks selected by the bit mask `which`.
     fn some(&self, which: u64) -> Vec<Task> {
         let chosen = |task: &&Task| which >> (task.id.as_u128() % 64) & 1 == 1;
-        let live = self.state.tasks().filter(|task| task.holds_resources());
+        let live = self
+            .model
+            .state
+            .tasks()
+            .filter(|task| task.holds_resources());
         live.filter(chosen).cloned().collect()
     }
 
     fn go_on(&mut self, which: u64) {
         let mut tasks = self.some(which);
-        tasks.retain(|task| !self.silent.contains_key(&task.instance));
+        tasks.retain(|task| !self.model.silent.contains_key(&task.instance));
         for task in tasks {
-            let must_stop = task.desired == DesiredStatus::Stopped;
-            if must_stop || task.last < TaskStatus::Running {
-                let status = if must_stop {
-                    TaskStatus::Stopped
-                } else {
-                    TaskStatus::Running
-                };
-                self.observe(&task, status, None);
+            if let Some(status) = model::next_status(&task) {
+                self.model
+                    .observe(task.instance, vec![TaskObserved::of(task.id, status)]);
             }
         }
     }
 
     fn break_some(&mut self, which: u64) {
         for task in self.some(which) {
-            self.observe(
-                &task,
-                TaskStatus::Stopped,
-                Some(StopCode::EssentialContainerExited),
-            );
+            let exited = TaskObserved {
+                stop_code: Some(StopCode::EssentialContainerExited),
+                ..TaskObserved::of(task.id, TaskStatus::Stopped)
+            };
+            self.model.observe(task.instance, vec![exited]);
         }
-    }
-
-    fn observe(&mut self, task: &Task, status: TaskStatus, stop_code: Option<StopCode>) {
-        let session = self.state.instance(&task.instance).unwrap().session;
-        self.must(Command::Observe {
-            instance: task.instance,
-            session,
-            tasks: vec![TaskObserved {
-                task: task.id,
-                status,
-                containers: Vec::new(),
-                pull_started_at: None,
-                pull_stopped_at: None,
-                execution_stopped_at: None,
-                is_steady: false,
-                stop_code,
-                reason: String::new(),
-            }],
-        });
     }
 
     fn lose(&mut self, instance: u128) {
         let instance = InstanceId::from_u128(instance);
-        let session = self.state.instance(&instance).unwrap().session;
-        self.must(Command::LoseInstance { instance, session });
+        let session = self.model.state.instance(&instance).unwrap().session;
+        self.model.must(Command::LoseInstance { instance, session });
     }
 
     fn register(&mut self, number: u128) {
-        let id = InstanceId::from_u128(number);
-        let returning = self.state.instance(&id).is_some();
-        self.must(Command::RegisterInstance(Box::new(NewInstance {
-            network: None,
-            connected: true,
-            id,
-            returning,
-            cluster: ClusterName::default_cluster(),
-            token: format!("of {id}"),
-            session: SessionId::from_u128(1),
-            node: NodeId(1),
-            resources: Resources {
-                cpu_units: 1000,
-                memory_mib: self.memory_mib,
-                ..Resources::default()
-            },
-            dynamic_ports: PortRange::default(),
-            attributes: Default::default(),
-            tags: Vec::new(),
-            version: InstanceVersion::default(),
-            hostname: String::new(),
-        })));
+        self.model.register(number, self.memory_mib, &[]);
     }
 
     /// Checks that exactly the desired tasks run, unless the percentages or a failed deployment prevent that.
     pub(crate) fn is_at_rest(&self) -> Result<(), TestCaseError> {
-        self.state
+        self.model
+            .state
             .services()
-            .try_for_each(|service| checker::is_at_rest(&self.state, service))
+            .try_for_each(|service| checker::is_at_rest(&self.model.state, service))
     }
 }

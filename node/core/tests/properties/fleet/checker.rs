@@ -11,15 +11,7 @@ use quorate_core::state::{
 };
 use quorate_core::{Command, Millis, State};
 
-/// As in ECS, a task without a health check is healthy after running this long.
-const STEADY_MS: u64 = 40_000;
-
-pub(super) fn is_healthy(now: Millis, task: &Task) -> bool {
-    let started = task.started_at.map(|at| at.0 + STEADY_MS <= now.0);
-    task.last == TaskStatus::Running
-        && task.desired == DesiredStatus::Running
-        && started == Some(true)
-}
+use crate::model::is_healthy;
 
 fn members<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = &'a Task> {
     let group = format!("service:{}", service.key.name);

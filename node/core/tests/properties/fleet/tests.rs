@@ -1,14 +1,11 @@
 //! Property tests of the service scheduler on a fleet with random faults. An independent checker counts the tasks. A failure
 //! prints a minimal sequence of actions.
-#![allow(clippy::unwrap_used)]
 
-mod fleet;
-mod reader;
-
-use fleet::forecasts::planned_change;
-use fleet::{Action, Fleet, action};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+use super::forecasts::planned_change;
+use super::{Action, Fleet, action};
 
 /// Memory per instance that may be too little for all services together.
 const SCARCE_MIB: u64 = 800;

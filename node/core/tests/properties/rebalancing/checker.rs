@@ -10,6 +10,7 @@ use quorate_core::ids::ServiceKey;
 use quorate_core::state::{DesiredStatus, Instance, Service, Task, TaskStatus};
 
 use super::{Simulation, TASK_MIB};
+use crate::model::is_healthy;
 
 /// The sum of the squared task counts at each level. Lower is more even, and results compare lexicographically.
 fn unevenness(service: &Service, standing: &[&Instance]) -> Vec<u64> {
@@ -58,12 +59,12 @@ pub(super) fn check(
     let service = after.service(&step.key).unwrap();
     let live = after.live_tasks_of(&step.key).count() as u64;
     prop_assert!(live <= service.spec.running_max().max(service.spec.desired_count));
-    let is_healthy = |task: &&&Task| {
-        let steady_at = task.started_at.map(|at| at.0 + 40_000);
-        task.last == TaskStatus::Running && steady_at.is_some_and(|at| at <= after.now().0)
-    };
+
     let tasks = staying(after, &step.key);
-    let healthy = tasks.iter().filter(is_healthy).count() as u64;
+    let healthy = tasks
+        .iter()
+        .filter(|task| is_healthy(after.now(), task))
+        .count() as u64;
     prop_assert!(healthy >= service.spec.desired_count, "{:?}", step);
     prop_assert!(step.start.len() + step.stop.len() <= 1, "{:?}", step);
     for turn in &step.turns {
@@ -83,7 +84,7 @@ pub(super) fn check(
 impl Simulation {
     pub(crate) fn has_not_too_many(&self, service: usize) -> Result<(), TestCaseError> {
         let key = self.key(service);
-        let wanted = self.state.service(&key).unwrap().spec.desired_count;
+        let wanted = self.model.state.service(&key).unwrap().spec.desired_count;
         prop_assert_eq!(self.tasks_of(service).len() as u64, wanted);
         Ok(())
     }
@@ -91,11 +92,11 @@ impl Simulation {
     /// Checks that no move to an instance with capacity would improve the spread.
     pub(crate) fn is_as_good_as_can_be(&self, service: usize) -> Result<(), TestCaseError> {
         self.has_not_too_many(service)?;
-        let of = self.state.service(&self.key(service)).unwrap();
-        let now = standing(&self.state, &self.tasks_of(service));
+        let of = self.model.state.service(&self.key(service)).unwrap();
+        let now = standing(&self.model.state, &self.tasks_of(service));
         let is = unevenness(of, &now);
         for place in 0..now.len() {
-            for to in self.state.instances() {
+            for to in self.model.state.instances() {
                 if to.memory_mib_free() < TASK_MIB {
                     continue;
                 }
@@ -111,11 +112,11 @@ impl Simulation {
     /// Zones, and within each zone instances, differ by one task at most.
     pub(crate) fn is_even(&self, service: usize) -> Result<(), TestCaseError> {
         let mut zones: BTreeMap<&str, BTreeMap<_, u64>> = BTreeMap::new();
-        for instance in self.state.instances() {
+        for instance in self.model.state.instances() {
             let zone = zones.entry(instance.zone()).or_default();
             zone.insert(instance.id, 0);
         }
-        for on in standing(&self.state, &self.tasks_of(service)) {
+        for on in standing(&self.model.state, &self.tasks_of(service)) {
             *zones.get_mut(on.zone()).unwrap().get_mut(&on.id).unwrap() += 1;
         }
         let skew = |counts: Vec<u64>| counts.iter().max().unwrap() - counts.iter().min().unwrap();

@@ -2,6 +2,7 @@
 //! machines. The leader rebalances them, and no task fails.
 
 mod checker;
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,6 +26,8 @@ use quorate_core::state::{
 use quorate_core::{
     Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, State, apply, reconcile,
 };
+
+use crate::model::{self, Model, STEADY_MS};
 
 /// More machines than zones and racks, so that all are shared.
 pub(crate) const MACHINES_MAX: usize = 8;
@@ -77,45 +80,26 @@ pub(crate) struct Moved {
 }
 
 pub(crate) struct Simulation {
-    pub(crate) state: State,
-    pub(crate) now: Millis,
-    policy: Policy,
-    mint: IdGenerator,
+    model: Model,
 }
 
 impl Simulation {
     pub(crate) fn new(machines: &[Machine], services: &[ServiceSetup], policy: Policy) -> Self {
-        let mut simulation = Self {
-            state: State::at_version(quorate_core::StateVersion::NEWEST),
-            now: Millis(1000),
-            policy,
-            mint: IdGenerator::counting(0),
-        };
-        simulation.must(Command::CreateCluster {
-            name: ClusterName::default_cluster(),
-            tags: Vec::new(),
-            document: Document::default(),
-            capacity: Capacity::default(),
-        });
-        simulation.must(Command::RegisterDefinition {
-            family: "web".parse().unwrap(),
-            document: Document::default(),
-            spec: Arc::new(DefinitionSpec {
-                memory_mib: TASK_MIB,
-                ..DefinitionSpec::default()
-            }),
-            tags: Vec::new(),
-            registered_by: String::new(),
-            owner: None,
-        });
-        for (number, machine) in (1..).zip(machines) {
-            simulation.register(number, *machine);
+        let mut model = Model::new(policy);
+        model.define(0, TASK_MIB);
+        for (number, (zone, rack, room)) in (1..).zip(machines) {
+            let attributes = [
+                ("ecs.availability-zone", format!("z{zone}")),
+                ("rack", format!("r{rack}")),
+            ];
+            model.register(number, room * TASK_MIB, &attributes);
         }
+        let mut simulation = Self { model };
         for (number, wanted) in services.iter().enumerate() {
             simulation.create(number, wanted, machines.len());
         }
         simulation.run_agents();
-        simulation.now = simulation.now.plus_ms(40_000);
+        simulation.model.now = simulation.model.now.plus_ms(STEADY_MS);
         simulation
     }
 
@@ -127,50 +111,7 @@ impl Simulation {
     }
 
     pub(crate) fn tasks_of(&self, service: usize) -> Vec<&Task> {
-        self.state.live_tasks_of(&self.key(service)).collect()
-    }
-
-    fn must(&mut self, command: Command) {
-        let request = self.mint.request();
-        let entry = Entry {
-            at: self.now,
-            items: vec![Item {
-                request,
-                command: command.clone(),
-                by: None,
-            }],
-        };
-        let index = self.state.applied_index() + 1;
-        let outcome = apply(&mut self.state, index, &entry).outcomes.remove(0);
-        assert!(outcome.is_ok(), "{command:?}: {outcome:?}");
-        assert_eq!(self.state.check(), []);
-    }
-
-    fn register(&mut self, number: u128, (zone, rack, room): Machine) {
-        let id = InstanceId::from_u128(number);
-        let attributes = [
-            ("ecs.availability-zone".to_owned(), format!("z{zone}")),
-            ("rack".to_owned(), format!("r{rack}")),
-        ];
-        self.must(Command::RegisterInstance(Box::new(NewInstance {
-            network: None,
-            connected: true,
-            id,
-            returning: false,
-            cluster: ClusterName::default_cluster(),
-            token: format!("of {id}"),
-            session: SessionId::from_u128(1),
-            node: NodeId(1),
-            resources: Resources {
-                memory_mib: room * TASK_MIB,
-                ..Resources::default()
-            },
-            dynamic_ports: PortRange::default(),
-            attributes: attributes.into(),
-            tags: Vec::new(),
-            version: InstanceVersion::default(),
-            hostname: String::new(),
-        })));
+        self.model.state.live_tasks_of(&self.key(service)).collect()
     }
 
     /// Creates a service with as many tasks as fit, and starts them on their initial machines.
@@ -185,34 +126,19 @@ impl Simulation {
                 field: (*field).to_owned(),
             });
         let key = self.key(number);
-        self.must(Command::CreateService(Box::new(NewService {
-            key: key.clone(),
-            document: Document::default(),
-            spec: ServiceSpec {
-                desired_count: start.len() as u64,
-                minimum_percent: 100,
-                maximum_percent: wanted.maximum_percent,
-                strategies: strategies.collect(),
-                rebalances: wanted.rebalances,
-                ..ServiceSpec::default()
-            },
-            deploy: Some(NewDeployment {
-                id: deployment,
-                document: Document::default(),
-                spec: RevisionSpec {
-                    balancing: Default::default(),
-                    definition: definition(),
-                    launch_type: "EXTERNAL".into(),
-                    strategy: Vec::new(),
-                },
-            }),
-            tags: Vec::new(),
-            created_by: String::new(),
-            fingerprint: [0; 32],
-            token: None,
-        })));
-        let seen_steps = self.state.service(&key).unwrap().steps;
-        self.must(Command::StepService(Box::new(ServiceStep {
+        let spec = ServiceSpec {
+            desired_count: start.len() as u64,
+            minimum_percent: 100,
+            maximum_percent: wanted.maximum_percent,
+            strategies: strategies.collect(),
+            rebalances: wanted.rebalances,
+            ..ServiceSpec::default()
+        };
+        let deploy = model::deployment(deployment, 1);
+        self.model
+            .must(model::create_service(key.clone(), spec, Some(deploy)));
+        let seen_steps = self.model.state.service(&key).unwrap().steps;
+        self.model.must(Command::StepService(Box::new(ServiceStep {
             hook: None,
             key,
             seen_steps,
@@ -229,7 +155,7 @@ impl Simulation {
             events: Vec::new(),
             settled: Vec::new(),
             settled_of: Vec::new(),
-            look_at: Some(self.now),
+            look_at: Some(self.model.now),
             wants_room: false,
             crowd: RebalanceNeed::None,
         })));
@@ -242,7 +168,7 @@ impl Simulation {
         stand: &[usize],
         machines: usize,
     ) -> Vec<ServiceStart> {
-        let instances = self.state.instances();
+        let instances = self.model.state.instances();
         let mut room: Vec<u64> = instances
             .map(|one| one.memory_mib_free() / TASK_MIB)
             .collect();
@@ -266,9 +192,9 @@ impl Simulation {
     fn task(&mut self, service: usize, deployment: DeploymentId, instance: InstanceId) -> NewTask {
         NewTask {
             network: None,
-            id: self.mint.task(),
+            id: self.model.mint.task(),
             cluster: ClusterName::default_cluster(),
-            definition: definition(),
+            definition: model::definition(1),
             instance,
             reserved: Reservation {
                 cpu_units: 0,
@@ -292,7 +218,7 @@ impl Simulation {
     /// Forecasts the starts and stops, in order, after an update that triggers rebalancing of the first service.
     pub(crate) fn forecast_moves(&mut self) -> Vec<(What, InstanceId)> {
         let key = self.key(0);
-        let service = self.state.service(&key).unwrap();
+        let service = self.model.state.service(&key).unwrap();
         let update = Command::UpdateService(Box::new(ServiceUpdate {
             key: key.clone(),
             seen_updates: service.updates,
@@ -300,9 +226,17 @@ impl Simulation {
             spec: service.spec.clone(),
             deploy: None,
         }));
-        let (state, policy) = (&self.state, &self.policy);
+        let (state, policy) = (&self.model.state, &self.model.policy);
         let mut mint = IdGenerator::new([0; 32]);
-        let come = forecast(state, &key.cluster, &[update], policy, self.now, &mut mint).unwrap();
+        let come = forecast(
+            state,
+            &key.cluster,
+            &[update],
+            policy,
+            self.model.now,
+            &mut mint,
+        )
+        .unwrap();
         assert!(come.is_at_rest);
         let moves = come.moves.iter();
         moves.map(|one| (one.what, one.instance)).collect()
@@ -315,11 +249,18 @@ impl Simulation {
             prop_assert!(round < 1000, "rebalancing does not terminate");
             self.lead(&mut moves)?;
             let has_reported = self.run_agents();
-            let is_moving = self.state.services().any(|one| one.is_rebalancing());
-            let waits = self.state.services().filter_map(|one| one.look_at).min();
+            let is_moving = self.model.state.services().any(|one| one.is_rebalancing());
+            let waits = self
+                .model
+                .state
+                .services()
+                .filter_map(|one| one.look_at)
+                .min();
             match waits.filter(|_| !has_reported) {
-                None if has_reported => self.now = self.now.plus_ms(40_000),
-                Some(at) if is_moving || at <= self.now => self.now = self.now.max(at),
+                None if has_reported => self.model.now = self.model.now.plus_ms(STEADY_MS),
+                Some(at) if is_moving || at <= self.model.now => {
+                    self.model.now = self.model.now.max(at)
+                }
                 Some(_) | None => break,
             }
         }
@@ -327,71 +268,47 @@ impl Simulation {
     }
 
     fn lead(&mut self, moves: &mut Vec<Moved>) -> Result<(), TestCaseError> {
-        for round in 0.. {
-            prop_assert!(round < 20, "reconciliation does not converge");
-            let liveness = Liveness::default();
-            let due = reconcile(
-                &self.state,
-                &liveness,
-                &self.policy,
-                self.now,
-                &mut self.mint,
-            );
-            if due.is_empty() {
-                break;
+        self.model.lead(20, |model, before, command| {
+            if let Command::StepService(step) = command {
+                checker::check(before, &model.state, step)?;
+                moves.extend(begun(model, step));
             }
-            for command in due {
-                let before = self.state.clone();
-                self.must(command.clone());
-                if let Command::StepService(step) = &command {
-                    checker::check(&before, &self.state, step)?;
-                    moves.extend(self.begun(step));
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn begun(&self, step: &ServiceStep) -> Option<Moved> {
-        let moving = step.turns.iter().find_map(|turn| match turn {
-            Transition::Move(moving) => Some(moving),
-            _ => None,
-        })?;
-        let on = |task: &TaskId| self.state.task(task).unwrap().instance;
-        Some(Moved {
-            at: self.now,
-            from: on(&moving.from),
-            to: on(&moving.to),
+            Ok(())
         })
     }
 
     /// Reports that every task has reached its desired status. Returns whether any task changed.
     fn run_agents(&mut self) -> bool {
         let mut seen: BTreeMap<InstanceId, Vec<TaskObserved>> = BTreeMap::new();
-        for task in self.state.tasks().filter(|task| task.holds_resources()) {
-            let status = match task.desired {
-                DesiredStatus::Running if task.last == TaskStatus::Running => continue,
-                DesiredStatus::Running => TaskStatus::Running,
-                DesiredStatus::Stopped => TaskStatus::Stopped,
+        for task in self
+            .model
+            .state
+            .tasks()
+            .filter(|task| task.holds_resources())
+        {
+            let Some(status) = model::next_status(task) else {
+                continue;
             };
             let of_instance = seen.entry(task.instance).or_default();
             of_instance.push(TaskObserved::of(task.id, status));
         }
         let is_any = !seen.is_empty();
         for (instance, tasks) in seen {
-            self.must(Command::Observe {
-                instance,
-                session: SessionId::from_u128(1),
-                tasks,
-            });
+            self.model.observe(instance, tasks);
         }
         is_any
     }
 }
 
-fn definition() -> DefinitionId {
-    DefinitionId {
-        family: "web".parse().unwrap(),
-        revision: 1,
-    }
+fn begun(model: &Model, step: &ServiceStep) -> Option<Moved> {
+    let moving = step.turns.iter().find_map(|turn| match turn {
+        Transition::Move(moving) => Some(moving),
+        _ => None,
+    })?;
+    let on = |task: &TaskId| model.state.task(task).unwrap().instance;
+    Some(Moved {
+        at: model.now,
+        from: on(&moving.from),
+        to: on(&moving.to),
+    })
 }

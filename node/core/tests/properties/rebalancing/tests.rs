@@ -1,14 +1,11 @@
 //! Property tests of rebalancing from random initial placements. Rebalancing must terminate when no move helps, stay within the
 //! service's bounds, and match its forecast. The checker counts tasks directly, independently of the placement engine.
-#![allow(clippy::unwrap_used)]
-
-mod simulation;
 
 use proptest::prelude::*;
 use quorate_core::Policy;
 use quorate_core::forecast::What;
 
-use simulation::{MACHINES_MAX, ServiceSetup, Simulation, machine, wanted};
+use super::{MACHINES_MAX, ServiceSetup, Simulation, machine, wanted};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 192, failure_persistence: None, ..ProptestConfig::default() })]
