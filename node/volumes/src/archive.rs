@@ -93,9 +93,11 @@ impl<'a, 'p> Archiver<'a, 'p> {
                 summary.total_files_processed += 1;
                 summary.total_bytes_processed += node.meta.size;
                 if let Some(content) = content {
-                    node.content = old.and_then(|old| self.reusable_chunks(old, &node));
-                    unread = node.content.is_none().then(|| Arc::new(content));
-                    node.content.get_or_insert_default();
+                    let reusable = old.and_then(|old| self.reusable_chunks(old, &node));
+                    if reusable.is_none() {
+                        unread = Some(Arc::new(content));
+                    }
+                    node.content = Some(reusable.unwrap_or_default());
                 }
             }
             let size = node.meta.size;
@@ -160,6 +162,8 @@ impl<'a, 'p> Archiver<'a, 'p> {
         Ok(())
     }
 
+    /// Reads one chunk, and encrypts it if it is new. A chunk with the bytes of an empty directory's tree is split in two, because
+    /// `rustic_core` would confuse the two blobs and lose one.
     fn read(&self, content: &Content, offset: u64) -> io::Result<Vec<ReadChunk>> {
         let bytes = content.read_chunk(offset)?;
         let parts: &[&[u8]] = if bytes == EMPTY_TREE {

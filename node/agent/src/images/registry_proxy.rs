@@ -83,6 +83,8 @@ impl ImageProxy {
                 .await
                 .map_err(|(reason, why)| match reason {
                     Some(ErrorReason::RepositoryDeleted) => crate::runtime::SEED_GONE.to_owned(),
+                    // A node of the previous release sends only the text.
+                    None if why.ends_with("was deleted") => crate::runtime::SEED_GONE.to_owned(),
                     _ => why,
                 })?;
             let [repository, digest, token] = ["repository", "digest", "token"]

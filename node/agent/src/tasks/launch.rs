@@ -62,7 +62,7 @@ impl<R: Runtime> Launcher<R> {
             fetched.ok_or(StartError::Cancelled)??;
         }
         self.open_metadata(&mut spec).await?;
-        self.mark_copies_written(&spec).await?;
+        self.claim_volume_copies(&spec).await?;
         if cancel.is_cancelled() {
             return Err(StartError::Cancelled);
         }
@@ -86,7 +86,7 @@ impl<R: Runtime> Launcher<R> {
             .await;
         let pulled = prepared.ok_or(StartError::Cancelled)??;
         self.open_metadata(&mut spec).await?;
-        self.mark_copies_written(&spec).await?;
+        self.claim_volume_copies(&spec).await?;
         let started = self.runtime.start(&spec, cancel).await?;
         Ok(Started {
             image_digest: pulled.digest,
@@ -119,8 +119,10 @@ impl<R: Runtime> Launcher<R> {
         Ok(())
     }
 
-    /// Refuses a copy of a sticky volume that was superseded after the node's state chose it.
-    async fn mark_copies_written(&self, spec: &ContainerSpec) -> Result<(), StartError> {
+    /// Records beside the local copy of each sticky volume that a container will write to it. The *generation* names the copy, and the
+    /// *epoch* numbers the cluster's decisions about the volume. Fails if a decision that is not older than the task's has replaced the
+    /// copy, because the container would use stale data.
+    async fn claim_volume_copies(&self, spec: &ContainerSpec) -> Result<(), StartError> {
         for (name, &generation) in &spec.task.volume_generations {
             let cannot =
                 |why: String| StartError::CannotInitialize(format!("volume {name}: {why}"));
@@ -198,8 +200,8 @@ impl<R: Runtime> Launcher<R> {
         spec: &mut ContainerSpec,
         proxy: &ImageProxy,
     ) -> Result<Pulled, StartError> {
-        let (key, written) = (&spec.tag.key, spec.image.clone());
-        let failed = |why| StartError::CannotPull(format!("cannot pull {written}: {why}"));
+        let (key, requested_image) = (&spec.tag.key, spec.image.clone());
+        let failed = |why| StartError::CannotPull(format!("cannot pull {requested_image}: {why}"));
         let mut grant = self
             .node
             .request(key.task, Kind::Image(key.container.clone()))
@@ -218,7 +220,9 @@ impl<R: Runtime> Launcher<R> {
         });
         let pulled = self.runtime.pull(spec).await?;
         proxy.forget_layers(&repository).await;
-        if spec.pins_digest && spec.pinned_digest != digest && !written.contains('@') {
+        let names_digest = requested_image.contains('@');
+        let is_already_pinned = spec.pinned_digest == digest;
+        if spec.pins_digest && !is_already_pinned && !names_digest {
             return self.pin(spec, pulled).await;
         }
         Ok(pulled)
@@ -236,6 +240,7 @@ impl<R: Runtime> Launcher<R> {
         self.pin(spec, pulled).await
     }
 
+    /// Proposes the pulled digest for the whole deployment. If another task has pinned a different digest first, pulls that one instead.
     async fn pin(&self, spec: &mut ContainerSpec, pulled: Pulled) -> Result<Pulled, StartError> {
         let pin = PinImage {
             container: spec.tag.key.container.clone(),

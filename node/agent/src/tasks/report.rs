@@ -81,7 +81,8 @@ impl Reporter {
                 Some(reported) => reported == observed,
                 None => is_as_assigned(observed),
             };
-            full || !is_known || self.probes.get(id) == Some(&None)
+            let has_unsent_probe = self.probes.get(id).is_some_and(Option::is_none);
+            full || !is_known || has_unsent_probe
         });
         let mut bytes = 0;
         tasks.retain(|id, observed| {
@@ -112,6 +113,7 @@ impl Reporter {
             seq: self.seq,
             tasks: tasks.values().cloned().collect(),
             full: full && self.unreported.is_empty(),
+            // The node may then delay its acknowledgement until the next heartbeat.
             goes_on: self.in_flight.len() < IN_FLIGHT_MAX && !has_probe,
         };
         self.reported.extend(tasks);

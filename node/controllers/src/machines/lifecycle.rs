@@ -206,6 +206,7 @@ fn is_lost(cx: &Context<'_>, instance: &Instance, limit_ms: u64) -> bool {
     is_overdue(failed_at)
         && tasks.all(|task| task.is_past_lost_after() && is_overdue(task.lost_at))
         && !instance.has_volume_data()
+        && !instance.version.is_too_old()
         && !Roll::holds(cx.state, instance)
         && quorate_core::MassSilence::all(cx.state, cx.policy, cx.now)
             .iter()

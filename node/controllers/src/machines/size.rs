@@ -316,7 +316,9 @@ fn remove(
     {
         let is_home = Some(&machine.data.cluster) == home;
         let may_go = |one: &&Instance| {
-            !one.has_volume_data() && (one.status == InstanceStatus::Active || !is_home)
+            // An agent that is refused for its age cannot stop its tasks.
+            let must_stay = one.has_volume_data() || one.version.is_too_old();
+            !must_stay && (one.status == InstanceStatus::Active || !is_home)
         };
         if let Some(instance) = machine.data.instance(cx.state).filter(may_go) {
             let is_busy = is_busy(cx.state, instance);

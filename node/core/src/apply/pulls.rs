@@ -1,4 +1,5 @@
-//! Records the pulls that precede the stop of a task. A failed pull counts as a failed task of its deployment.
+//! Before an old task stops, its instance pulls the images of the deployment that replaces it. This module records the result. A failed
+//! pull counts as a failed task of that deployment.
 
 use quorate_resources::sites::PULL_FAILED_EVENT;
 
@@ -12,6 +13,7 @@ const COUNTED_MAX: u32 = 3;
 impl Applier<'_> {
     pub(super) fn report_pull(&mut self, report: &PullReport) -> Result<Reply, Rejection> {
         self.instance_in_session(report.instance, report.session)?;
+        // A repeated or stale report has another number than the count of recorded attempts.
         let is_awaited = |task: &&crate::state::Task| {
             let earlier = task.pull_of(report.deployment, report.instance);
             task.holds_resources() && earlier.map_or(0, |it| it.attempts) == report.attempt
@@ -27,10 +29,9 @@ impl Applier<'_> {
             error: report.error.clone(),
         }));
         // A pull on another instance belongs to a volume move, which fails by itself.
-        if let Some(error) = report
-            .error
-            .as_ref()
-            .filter(|_| report.instance == task.instance && report.attempt < COUNTED_MAX)
+        let is_counted = report.instance == task.instance && report.attempt < COUNTED_MAX;
+        if is_counted
+            && let Some(error) = &report.error
             && let Some(mut service) = self.service_of(&task)
         {
             self.add_failure(&mut service, report.deployment);

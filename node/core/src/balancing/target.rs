@@ -21,7 +21,7 @@ pub struct TargetSpec {
     pub container_port: u16,
     /// The protocol of the port mapping.
     pub protocol: Protocol,
-    /// `advancedConfiguration`.
+    /// The other group and the listener rules of a deployment that shifts traffic (`advancedConfiguration`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub route: Option<Route>,
     /// Whether the target's health affects only routing, and not the task's health. Nothing has to listen on an optional target's port.
@@ -68,8 +68,9 @@ pub struct TaskTarget {
 
 impl TaskTarget {
     pub(crate) fn new(spec: &TargetSpec) -> Self {
+        let is_target_group = rows::key(&spec.group).is_some();
         Self {
-            health: rows::key(&spec.group).map(|_| TargetHealth::default()),
+            health: is_target_group.then(TargetHealth::default),
             spec: TargetSpec {
                 route: None,
                 ..spec.clone()
@@ -113,7 +114,7 @@ pub struct TargetHealth {
 }
 
 impl TargetHealth {
-    /// One of the failures that the checkers report.
+    /// A reported failure, preferably from a checker that reaches the target's machine.
     #[must_use]
     pub fn failure(&self) -> Option<&CheckFailure> {
         self.votes

@@ -9,7 +9,6 @@ use quorate_operations::admin;
 use quorate_raft::Consensus;
 use quorate_services::keychain::{remove_secret, write_secret};
 use quorate_services::security::SecuritySettings;
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::entropy;

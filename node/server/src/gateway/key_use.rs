@@ -7,7 +7,6 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use quorate_operations::admin;
 use quorate_services::admin::key_times::{KEYS_MAX, is_use_news};
-use serde_json::json;
 use tokio::time::sleep;
 
 use super::Gateway;

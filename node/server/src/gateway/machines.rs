@@ -12,7 +12,7 @@ use quorate_proto::machine::{CertifyReply, CertifyRequest, InviteReply, InviteRe
 use quorate_proto::{REMOVED_FROM_CLUSTER, REMOVED_INSTANCE};
 use quorate_services::security::{self, Machine};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Request, Response, Status};

@@ -15,7 +15,7 @@ use quorate_aws::exception::Exception;
 use quorate_aws::sigv4::canonical_path;
 use quorate_operations::admin;
 use serde::Serialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 pub(super) const OPERATION: &str = "ListEndpoints";
 const PATH: &str = "/http_sd";

@@ -2,7 +2,6 @@
 
 use quorate_operations::admin::ExpireAccessKey;
 use quorate_resources::Empty;
-use std::collections::BTreeSet;
 
 use quorate_aws::exception::{Exception, Kind};
 use quorate_core::table::RowKey;
@@ -12,7 +11,6 @@ use quorate_services_base::context::Context;
 use quorate_services_base::identity::key_times::{EXPIRY, LAST_USE, Time};
 pub use quorate_services_base::identity::key_times::{expires_at, is_expired, last_used_at};
 use quorate_services_base::records::{Changes, Record};
-use serde::Deserialize;
 
 use crate::access_keys;
 

@@ -391,6 +391,32 @@ fn a_failed_call_is_repeated_with_backoff_and_a_machine_that_never_joins_is_give
 }
 
 #[test]
+fn a_machine_whose_agent_is_refused_for_its_age_is_kept() {
+    let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "DISABLED");
+    let one = GroupLimits {
+        min: 1,
+        max: 1,
+        ..LIMITS
+    };
+    assert_eq!(api.provide(0, one), "create");
+    let instance = api.state.instances().next().unwrap().id;
+    let mut old = quorate_core::samples::instance(instance.as_u128());
+    old.returning = true;
+    old.version.agent_version = "0.2.0".into();
+    let session = old.session;
+    api.apply(Command::RegisterInstance(Box::new(old))).unwrap();
+    api.apply(Command::Disconnect { instance, session })
+        .unwrap();
+    let none = GroupLimits { min: 0, ..one };
+    assert_eq!(
+        [one, none, none].map(|limits| api.provide(7200, limits)),
+        [""; 3]
+    );
+    let attention = api.own_ok("DescribeAttention", json!({})).to_string();
+    assert!(attention.contains("Agent too old"), "{attention}");
+}
+
+#[test]
 fn a_machine_whose_runtime_stays_down_is_replaced() {
     let mut api = TestApi::with_scaling(json!({"status": "ENABLED"}), "DISABLED");
     let one = GroupLimits {

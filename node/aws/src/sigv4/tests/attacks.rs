@@ -65,7 +65,7 @@ fn an_unknown_key_is_unknown_whatever_its_signature() {
 }
 
 #[test]
-fn the_strangers_secret_opens_nothing() {
+fn an_empty_access_key_id_is_refused() {
     let empty = tampered(signed_call(), KEY, "");
     assert_eq!(refusal(&empty).0, Kind::IncompleteSignature);
 }

@@ -76,7 +76,8 @@ impl<'a> Spread<'a> {
             let counts: Vec<u64> = self.0.iter().map(|level| level.at(instance)).collect();
             let shares = counts.iter().any(|count| *count > 1);
             let rank = (counts, one.task.created_at, one.task.id);
-            shares.then_some((rank, instance, one))
+            // An agent that is refused for its age would never get the stop.
+            (shares && !instance.version.is_too_old()).then_some((rank, instance, one))
         });
         let mut all: Vec<_> = ranked.collect();
         all.sort_by(|(a, ..), (b, ..)| b.cmp(a));

@@ -6,9 +6,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use quorate_core::command::ServiceStep;
 use quorate_core::documents::{Controller, Scheduling};
-use quorate_core::state::{
-    DesiredStatus, InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus,
-};
+use quorate_core::state::{InstanceStatus, Rollout, Service, ServiceStatus, Task, TaskStatus};
 use quorate_core::{Command, Millis, State};
 
 use crate::model::is_healthy;

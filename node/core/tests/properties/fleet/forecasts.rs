@@ -8,7 +8,7 @@ use proptest::test_runner::TestCaseError;
 use quorate_core::documents::Scheduling;
 use quorate_core::ids::{ClusterName, InstanceId, TaskId};
 use quorate_core::state::{DesiredStatus, StopCode, Task};
-use quorate_core::{Command, Entry, Forecast, Item, Liveness, Policy, State, explain, forecast};
+use quorate_core::{Command, Entry, Forecast, Item, Policy, State, explain, forecast};
 
 use super::{Action, Fleet, key};
 use crate::model::Model;

@@ -5,25 +5,15 @@ mod forecasts;
 mod sets;
 mod tests;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
-use quorate_core::command::{NewDeployment, NewInstance, NewService, ServiceUpdate, TaskObserved};
+use quorate_core::command::{NewDeployment, ServiceUpdate, TaskObserved};
 use quorate_core::documents::{
-    Breaker, Capacity, Controller, DefinitionSpec, Document, PauseHook, RevisionSpec, Scheduling,
-    ServiceSpec, Stage, Threshold,
+    Breaker, Controller, Document, PauseHook, Scheduling, ServiceSpec, Stage, Threshold,
 };
-use quorate_core::ids::{
-    ClusterName, DefinitionId, DeploymentId, InstanceId, NodeId, RequestId, ServiceKey, SessionId,
-};
-use quorate_core::state::{
-    DesiredStatus, InstanceVersion, PortRange, Resources, ServiceStatus, StopCode, Task, TaskStatus,
-};
-use quorate_core::{
-    Command, Entry, IdGenerator, Item, Millis, Outcome, Policy, State, apply, reconcile,
-};
+use quorate_core::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey};
+use quorate_core::state::{ServiceStatus, StopCode, Task, TaskStatus};
+use quorate_core::{Command, Policy};
 
 use crate::model::{self, Model, definition};
 use sets::{Move, any_move};

@@ -7,7 +7,7 @@ use proptest::test_runner::TestCaseError;
 use quorate_core::State;
 use quorate_core::command::{ServiceStep, Transition};
 use quorate_core::ids::ServiceKey;
-use quorate_core::state::{DesiredStatus, Instance, Service, Task, TaskStatus};
+use quorate_core::state::{DesiredStatus, Instance, Service, Task};
 
 use super::{Simulation, TASK_MIB};
 use crate::model::is_healthy;

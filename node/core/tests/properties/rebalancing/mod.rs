@@ -5,27 +5,18 @@ mod checker;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseError;
 use quorate_core::command::{
-    NewContainer, NewDeployment, NewInstance, NewService, NewTask, Reservation, ServiceStart,
-    ServiceStep, ServiceUpdate, TaskObserved, Transition,
+    NewContainer, NewTask, Reservation, ServiceStart, ServiceStep, ServiceUpdate, TaskObserved,
+    Transition,
 };
-use quorate_core::documents::{
-    Capacity, DefinitionSpec, Document, RevisionSpec, ServiceSpec, ServiceStrategy,
-};
+use quorate_core::documents::{Document, ServiceSpec, ServiceStrategy};
 use quorate_core::forecast::{What, forecast};
-use quorate_core::ids::{
-    ClusterName, DefinitionId, DeploymentId, InstanceId, NodeId, ServiceKey, SessionId, TaskId,
-};
-use quorate_core::state::{
-    DesiredStatus, InstanceVersion, PortRange, RebalanceNeed, Resources, Task, TaskStatus,
-};
-use quorate_core::{
-    Command, Entry, IdGenerator, Item, Liveness, Millis, Policy, State, apply, reconcile,
-};
+use quorate_core::ids::{ClusterName, DeploymentId, InstanceId, ServiceKey, TaskId};
+use quorate_core::state::{RebalanceNeed, Task};
+use quorate_core::{Command, IdGenerator, Millis, Policy};
 
 use crate::model::{self, Model, STEADY_MS};
 
@@ -259,7 +250,7 @@ impl Simulation {
             match waits.filter(|_| !has_reported) {
                 None if has_reported => self.model.now = self.model.now.plus_ms(STEADY_MS),
                 Some(at) if is_moving || at <= self.model.now => {
-                    self.model.now = self.model.now.max(at)
+                    self.model.now = self.model.now.max(at);
                 }
                 Some(_) | None => break,
             }

@@ -2,7 +2,6 @@
 
 use quorate_operations::admin;
 use serde::Serialize;
-use serde_json::json;
 
 use crate::commands::ClientArgs;
 use crate::commands::identity::security;
@@ -133,6 +132,8 @@ fn advice(nodes: &admin::NodeList) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

@@ -15,7 +15,7 @@ use quorate_resources::without_nulls;
 use quorate_services::ecs::execute::Grant;
 use serde::Deserialize;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep_until};
 use tokio_tungstenite::tungstenite::Message;

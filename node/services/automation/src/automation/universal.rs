@@ -3,7 +3,6 @@
 use quorate_aws::exception::Exception;
 use quorate_aws::input::Input;
 use quorate_resources::events::{EcsParameters, Target};
-use quorate_services_base::json::text;
 use quorate_services_base::request::validation;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -3,7 +3,6 @@
 use quorate_aws::arn;
 use quorate_aws::exception::{Exception, Kind};
 use quorate_aws::paging::{Order, Paging};
-use quorate_aws::time::timestamp;
 use quorate_core::Millis;
 use quorate_core::table::RowKey;
 use quorate_resources::Empty;
@@ -18,7 +17,7 @@ use quorate_services_base::request::{Given as _, derived_id, error, validation};
 use quorate_services_base::tags::pairs;
 use quorate_services_identity::iam::task_roles::pass_role_to;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::pattern::Pattern;
 use super::types::*;
@@ -117,7 +116,7 @@ impl Rule {
             source: "aws.events",
             at,
             resource: arn,
-            detail: quorate_resources::Empty {},
+            detail: Empty {},
         };
         event.render(cx.arn_scope)
     }

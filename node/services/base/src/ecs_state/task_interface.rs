@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use quorate_core::network::TaskNetwork;
 use quorate_core::state::{Task, TaskStatus};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 /// An item of a task's `attachments`.
 #[derive(Serialize)]
@@ -27,7 +26,7 @@ struct Detail {
 #[serde(rename_all = "camelCase")]
 pub struct ContainerInterface {
     attachment_id: String,
-    private_ipv4_address: std::net::Ipv4Addr,
+    private_ipv4_address: Ipv4Addr,
 }
 
 pub struct TaskInterface<'a> {

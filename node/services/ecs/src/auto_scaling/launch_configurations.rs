@@ -4,10 +4,9 @@ use quorate_aws::exception::Exception;
 use quorate_aws::paging::Paging;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::text;
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{check_size, error, validation};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::members::{ConfigurationMembers, Monitoring, Request};
 use super::rows::{BYTES_MAX, Group, LaunchConfiguration, arn_of, names, page};

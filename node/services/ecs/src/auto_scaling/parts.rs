@@ -10,7 +10,7 @@ use quorate_services_base::records::{Changes, Record, refuse_members};
 use quorate_services_base::request::{derived_uuid, validation};
 use serde::Deserialize;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::rows::{self, Group, NAMES_MAX, page};
 

@@ -11,7 +11,6 @@ use quorate_core::placement::GROUP;
 use quorate_core::state::{Instance, InstanceStatus};
 use quorate_services_base::access::{Need, values_at};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::items;
 use quorate_services_base::operation::Operation;
 use quorate_services_base::records::{Changes, Record, Resource};
 use quorate_services_base::request::{check_size, derived_uuid, validation};

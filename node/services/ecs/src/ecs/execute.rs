@@ -11,7 +11,6 @@ use quorate_services_base::json::member;
 use quorate_services_base::keychain::Keychain;
 use quorate_services_base::request::derived_id;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{clusters, tasks};
 

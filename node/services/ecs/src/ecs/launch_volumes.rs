@@ -3,7 +3,6 @@
 
 use quorate_aws::exception::Exception;
 use quorate_aws::input::unreadable;
-use quorate_core::documents::definition::features::is_set;
 use quorate_core::state::RegisteredDefinition;
 use serde::Deserialize;
 use serde_json::Value;

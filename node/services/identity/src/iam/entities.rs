@@ -11,7 +11,7 @@ use quorate_services_base::identity::rows::no_such_entity;
 use quorate_services_base::identity::rows::{Entity, EntityKind};
 use quorate_services_base::records::{Changes, Record, refuse_members};
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::documents::{parse_policy, policy_size};
 use super::request::{

@@ -9,7 +9,6 @@ use quorate_core::table::RowKey;
 use quorate_core::{ArnScope, State};
 use quorate_services_base::access::{self, Need};
 use quorate_services_base::context::Context;
-use quorate_services_base::json::items;
 use quorate_services_base::records::Record;
 use quorate_services_base::shared_rows::account_aliases::AccountAliases;
 use serde_json::{Map, Value, json};

@@ -3,11 +3,9 @@
 use quorate_aws::exception::Exception;
 use quorate_resources::Empty;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::text;
 use quorate_services_base::records::Changes;
 use quorate_services_base::request::{Given as _, check_size, derived_uuid, error};
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::rows::Grant;
 use super::rows::{find, find_own};

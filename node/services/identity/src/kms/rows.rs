@@ -151,7 +151,7 @@ pub(super) struct Grant {
     pub(super) grantee_service_principal: Option<String>,
     pub(super) constraints: Option<Constraints>,
     #[serde(flatten)]
-    others: serde_json::Map<String, Value>,
+    others: Map<String, Value>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -160,5 +160,5 @@ pub(super) struct Constraints {
     pub(super) encryption_context_subset: Option<BTreeMap<String, String>>,
     pub(super) encryption_context_equals: Option<BTreeMap<String, String>>,
     #[serde(flatten)]
-    others: serde_json::Map<String, Value>,
+    others: Map<String, Value>,
 }

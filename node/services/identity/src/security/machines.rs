@@ -11,7 +11,7 @@ use quorate_services_base::context::Context;
 use quorate_services_base::entropy;
 use quorate_services_base::records::{Changes, Record, Resource};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::SecuritySettings;
 use super::tokens::{self, Token, is_authentic};

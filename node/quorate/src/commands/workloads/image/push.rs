@@ -11,8 +11,9 @@ use quorate_client::{Client, DEFAULT_TIMEOUT};
 use quorate_operations::{admin, ecr};
 use quorate_presentation::bytes;
 use quorate_services::ecr::manifest::{Manifest, OCI_MANIFEST};
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::archive::Archive;
@@ -169,8 +170,8 @@ struct ImageConfig {
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 struct Declared {
-    volumes: BTreeMap<String, Descriptor>,
-    exposed_ports: BTreeMap<String, Descriptor>,
+    volumes: BTreeMap<String, IgnoredAny>,
+    exposed_ports: BTreeMap<String, IgnoredAny>,
 }
 
 #[derive(Default, Deserialize)]

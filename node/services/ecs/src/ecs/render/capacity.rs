@@ -5,7 +5,7 @@ use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
 use quorate_core::{ArnScope, State};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 /// A capacity provider in a response.
 #[derive(Serialize)]

@@ -1,7 +1,6 @@
 //! Renders an event in EventBridge's format: an envelope around the object as Describe calls return it, with timestamps as strings.
 
 use jiff::Timestamp;
-use quorate_aws::time::timestamp;
 use quorate_core::events::{Event, Point, ServiceAction, What};
 use quorate_core::ids::{DeploymentId, ServiceKey, TaskSetKey};
 use quorate_core::state::{Instance, Rollout};
@@ -9,7 +8,7 @@ use quorate_core::{ArnScope, Millis};
 use quorate_resources::without_nulls;
 use quorate_services_base::event::Envelope;
 use serde::Serialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use super::instance::facts;

@@ -10,7 +10,6 @@ use quorate_core::documents::{
 use quorate_core::monitoring::{DeploymentAlarms, EarlySuccess};
 use quorate_core::state::RegisteredDefinition;
 use quorate_services_base::context::Context;
-use quorate_services_base::json::items;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

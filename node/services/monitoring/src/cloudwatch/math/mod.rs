@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use quorate_aws::exception::Exception;
 use quorate_proto::monitoring::SeriesRange;
-use quorate_resources::cloudwatch::{Metric, MetricStat};
-use quorate_resources::cloudwatch::{MetricQuery, MetricStat};
+
+use quorate_resources::cloudwatch::{Metric, MetricQuery, MetricStat};
 use quorate_services_base::request::validation;
 
 use self::budget::Budget;
