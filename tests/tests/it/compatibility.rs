@@ -18,26 +18,7 @@ use tokio::process::{Child, Command};
 async fn data_directories_and_a_backup_of_the_first_release_open_whole() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let folder = folder.path();
-    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/a1446a1.tar.xz");
-    assert_eq!(
-        run(
-            "tar",
-            &[
-                "xf",
-                archive,
-                "--no-same-owner",
-                "-C",
-                &folder.to_string_lossy()
-            ]
-        ),
-        ""
-    );
-    let names = ["node1", "node2", "node3"];
-    let nodes = names.map(|name| start(folder, name));
-    for name in names {
-        assert_same_answers(folder, name).await;
-    }
-    drop(nodes);
+    open_first_release(folder, &[]).await;
 
     let restore = [
         "backup",
@@ -57,6 +38,31 @@ async fn data_directories_and_a_backup_of_the_first_release_open_whole() {
     assert!(restored.status.success(), "{restored:?}");
     let _node = start(folder, "restored");
     assert_same_answers(folder, "restored").await;
+}
+
+#[tokio::test]
+async fn the_log_of_the_first_release_gives_its_answers_without_a_snapshot() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    open_first_release(folder.path(), &["--exclude=*.snapshot"]).await;
+}
+
+/// Unpacks the three nodes of a1446a1, starts them, and compares their answers with the recorded ones.
+async fn open_first_release(folder: &Path, tar_flags: &[&str]) {
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/a1446a1.tar.xz");
+    let unpack = [
+        "xf",
+        archive,
+        "--no-same-owner",
+        "-C",
+        &folder.to_string_lossy(),
+    ];
+    assert_eq!(run("tar", &[&unpack, tar_flags].concat()), "");
+    let names = ["node1", "node2", "node3"];
+    let nodes = names.map(|name| start(folder, name));
+    for name in names {
+        assert_same_answers(folder, name).await;
+    }
+    drop(nodes);
 }
 
 /// A node, its agent and an encrypted backup, with rows of every service.

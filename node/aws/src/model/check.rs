@@ -107,11 +107,11 @@ impl Shapes {
                 None => return Err(inside(Fault::new(Problem::Unknown))),
             }
         }
-        let is_blank = |value: &Value| value.is_null() || value.as_str() == Some("");
-        if let Some(name) = required
-            .iter()
-            .find(|name| given.get(*name).is_none_or(is_blank))
-        {
+        let is_missing = |name: &&String| match given.get(*name) {
+            None | Some(Value::Null) => true,
+            Some(value) => value == "" && !may_be_empty(structure, name),
+        };
+        if let Some(name) = required.iter().find(is_missing) {
             return Err(Fault::new(Problem::Missing).inside(PathStep::Member(name.clone())));
         }
         let set = given
@@ -122,6 +122,15 @@ impl Shapes {
         } else {
             Ok(())
         }
+    }
+}
+
+/// Whether a required member may be an empty string. The models do not say, and only a tag's value and a description may.
+fn may_be_empty(structure: &Structure, member: &str) -> bool {
+    match member {
+        "Value" => structure.members.contains_key("Key"),
+        "TagValue" | "Description" => true,
+        _ => false,
     }
 }
 

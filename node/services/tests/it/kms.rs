@@ -134,3 +134,46 @@ fn an_unknown_key_is_refused() {
         "EncryptionFailure"
     );
 }
+
+#[test]
+fn a_repeated_grant_with_a_name_is_created_once() {
+    let mut api = TestApi::with_room();
+    let key = store(&mut api);
+    let mut create = |name: Option<&str>| {
+        let grant = json!({"KeyId": key, "GranteePrincipal": "arn:aws:iam::000000000000:role/a", "Operations": ["Decrypt"], "Name": name});
+        api.call_service("kms", "CreateGrant", grant).unwrap()["GrantId"].take()
+    };
+    let [first, again, other, unnamed, unnamed_again] =
+        [Some("n"), Some("n"), Some("m"), None, None].map(&mut create);
+    assert_eq!(first, again);
+    assert_ne!(first, other);
+    assert_ne!(unnamed, unnamed_again);
+}
+
+#[test]
+fn only_a_tag_s_value_and_a_description_may_be_empty() {
+    let mut api = TestApi::with_room();
+    let key = store(&mut api);
+    let mut accepts =
+        |service, operation, input| api.call_service(service, operation, input).is_ok();
+    assert!(accepts(
+        "kms",
+        "TagResource",
+        json!({"KeyId": key, "Tags": [{"TagKey": "a", "TagValue": ""}]})
+    ));
+    assert!(accepts(
+        "kms",
+        "UpdateKeyDescription",
+        json!({"KeyId": key, "Description": ""})
+    ));
+    assert!(accepts(
+        "iam",
+        "CreateUser",
+        json!({"UserName": "u", "Tags": [{"Key": "a", "Value": ""}]})
+    ));
+    assert!(!accepts(
+        "ssm",
+        "PutParameter",
+        json!({"Name": "p", "Type": "String", "Value": ""})
+    ));
+}

@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use quorate_aws::exception::Exception;
 use quorate_console::{ApiCall, ApiError, Params, ROOT, Reply, Request};
 use quorate_core::history::At;
+use quorate_resources::reason::ErrorReason;
 use serde_json::Value;
 use subtle::ConstantTimeEq as _;
 use tokio::time::Instant;
@@ -268,6 +269,9 @@ async fn execute(
     let text = |member| body.get(member).and_then(Value::as_str).unwrap_or_default();
     match answer.status {
         200 => Ok(body),
+        _ if ErrorReason::parse(text(ErrorReason::MEMBER)) == Some(ErrorReason::NotFound) => {
+            Err(ApiError::new(404, "NotFound", text("message")))
+        }
         status => Err(ApiError::new(status, text("__type"), text("message"))),
     }
 }

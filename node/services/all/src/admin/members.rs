@@ -13,6 +13,7 @@ use quorate_core::state::{Invitation, NodeRecord};
 use quorate_core::{Command, Millis, Reply};
 use quorate_operations::admin;
 use quorate_operations::admin::NodeRequest;
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::entropy;
 use quorate_services_base::keychain::TokenSecret;
@@ -194,7 +195,11 @@ fn check(
 }
 
 fn refused(objection: &Objection) -> Exception {
-    Exception::new(Kind::InvalidParameter, format!("{objection}."))
+    let refusal = Exception::new(Kind::InvalidParameter, format!("{objection}."));
+    match objection {
+        Objection::NoMember(_) => refusal.because(ErrorReason::NotFound),
+        _ => refusal,
+    }
 }
 
 fn change(change: NodeChange) -> Intent {

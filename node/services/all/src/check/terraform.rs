@@ -105,7 +105,8 @@ struct Instance {
 
 impl Document {
     pub(super) fn parse(json: &Value) -> Result<Self, String> {
-        Self::deserialize(json).map_err(|error| format!("{UNKNOWN_FORMAT}: {error}"))
+        serde_json::from_value(quorate_resources::without_nulls(json))
+            .map_err(|error| format!("{UNKNOWN_FORMAT}: {error}"))
     }
 }
 

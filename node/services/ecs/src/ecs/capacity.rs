@@ -12,6 +12,7 @@ use quorate_core::documents::{ProviderSpec, Tags, tags};
 use quorate_core::ids::ProviderName;
 use quorate_core::state::{CapacityProvider, ProviderStatus};
 use quorate_core::{Command, Reply};
+use quorate_resources::reason::ErrorReason;
 use quorate_services_base::context::{Context, Intent, Outcome};
 use quorate_services_base::json::member;
 use serde::{Deserialize, Serialize};
@@ -190,8 +191,7 @@ pub fn delete(cx: &Context<'_>, input: Input) -> Result<Intent, Exception> {
     if strategy::provider(cx, &delete.capacity_provider).is_err() {
         // ECS uses a different message here than elsewhere. Terraform matches on it to detect that the provider is already deleted.
         return Err(Exception::client(
-            "The specified capacity provider does not exist. Specify a valid name or ARN and try again.",
-        ));
+            "The specified capacity provider does not exist. Specify a valid name or ARN and try again.").because(ErrorReason::NotFound));
     }
     let name = find_custom(cx, &delete.capacity_provider)?.name.clone();
     Ok(Intent::Change(Command::DeleteProvider { name }))

@@ -28,17 +28,31 @@ pub(super) struct GrantList {
     truncated: bool,
 }
 
+/// A request that repeats a grant with a name gets that grant's id, so that a retry leaves no second grant.
 pub(super) fn create(
     cx: &Context<'_>,
     mut grant: Grant,
     changes: &mut Changes,
 ) -> Result<Created, Exception> {
     let mut key = find_own(cx, &grant.key_id)?;
-    let id = derived_uuid(cx.request).replace('-', "");
-    grant.id.clone_from(&id);
     grant.key_id.clone_from(&key.data.arn);
-    grant.creation_date = cx.now.as_epoch_seconds();
-    key.data.grants.push(grant);
+    let is_repeated = |old: &&Grant| {
+        let again = Grant {
+            id: old.id.clone(),
+            creation_date: old.creation_date,
+            ..grant.clone()
+        };
+        grant.name.is_some() && **old == again
+    };
+    let id = if let Some(old) = key.data.grants.iter().find(is_repeated) {
+        old.id.clone()
+    } else {
+        let id = derived_uuid(cx.request).replace('-', "");
+        grant.id.clone_from(&id);
+        grant.creation_date = cx.now.as_epoch_seconds();
+        key.data.grants.push(grant);
+        id
+    };
     check_size("The grants of a key", &key.data.grants, BYTES_MAX)?;
     changes.put(&key);
     Ok(Created {

@@ -139,22 +139,23 @@ pub(super) fn needs(
 }
 
 /// A grant, as CreateGrant takes it and ListGrants returns it.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub(super) struct Grant {
     #[serde(rename = "GrantId")]
     pub(super) id: String,
     pub(super) key_id: String,
+    pub(super) name: Option<String>,
     pub(super) creation_date: f64,
     pub(super) operations: Vec<String>,
     pub(super) grantee_principal: Option<String>,
     pub(super) grantee_service_principal: Option<String>,
     pub(super) constraints: Option<Constraints>,
     #[serde(flatten)]
-    others: Map<String, Value>,
+    pub(super) others: Map<String, Value>,
 }
 
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Constraints {
     pub(super) encryption_context_subset: Option<BTreeMap<String, String>>,

@@ -77,7 +77,7 @@ impl CreateArgs {
                 format!("rate({} minutes)", span.as_millis() / MINUTE_MS)
             }
             (_, _, Some(time)) => format!("at({time})"),
-            _ => return Err(Failure::new(Exit::Failed, "--every takes whole minutes")),
+            _ => return Err(Failure::new(Exit::Usage, "--every takes whole minutes")),
         })
     }
 }
