@@ -108,11 +108,13 @@ impl Walk<'_> {
             let mut null = given.clone();
             null[*missing] = Value::Null;
             self.case(path, &format!("{missing} is null"), null, INVALID);
-            if self
+            // AWS takes an empty description, and a tag with an empty value.
+            let may_be_empty = ["Description", "TagValue"].contains(missing)
+                || (*missing == "Value" && members.get("Key").is_some());
+            let shape = self
                 .model
-                .shape(members[*missing].as_str().unwrap_or_default())["type"]
-                == "string"
-            {
+                .shape(members[*missing].as_str().unwrap_or_default());
+            if shape["type"] == "string" && !may_be_empty {
                 let mut empty = given;
                 empty[*missing] = "".into();
                 self.case(path, &format!("{missing} is empty"), empty, INVALID);
