@@ -128,7 +128,8 @@ impl Volume {
 }
 
 impl S3FilesVolume {
-    /// The same volume in EFS's form. Operators mount and configure both alike, by the id at the end of the ARN.
+    /// Converts an S3 Files volume to an EFS volume, because Quorate treats both as a share that the operator has mounted on each
+    /// machine. EFS names a file system and an access point by id, and S3 Files by an ARN that ends in that id.
     pub fn to_efs(&self) -> EfsVolume {
         let id = |arn: &str| arn.rsplit('/').next().unwrap_or_default().to_owned();
         EfsVolume {

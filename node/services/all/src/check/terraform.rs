@@ -16,9 +16,9 @@ use super::dependencies::{Dependencies, ModuleBody, Modules};
 pub(super) struct Document {
     format_version: String,
     errored: bool,
-    prior_state: Option<ShownState>,
-    values: Option<Values>,
-    resource_changes: Option<Vec<Block>>,
+    prior_state: ShownState,
+    values: Values,
+    resource_changes: Vec<Block>,
     configuration: Configuration,
     /// The version of a state file's format.
     version: Value,
@@ -54,7 +54,7 @@ struct Constant {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ShownState {
-    values: Option<Values>,
+    values: Values,
 }
 
 #[derive(Default, Deserialize)]
@@ -249,11 +249,10 @@ pub(super) fn resources(document: &Document) -> Result<Vec<Resource<'_>>, String
         return Err("the plan has failed, so it lacks resources. Check a plan that was made against AWS, or the state".to_owned());
     }
     let mut all = BTreeMap::new();
-    let prior = document.prior_state.iter().flat_map(|state| &state.values);
-    for values in prior.chain(&document.values) {
+    for values in [&document.prior_state.values, &document.values] {
         add_module(&values.root_module, &mut all);
     }
-    let changes = document.resource_changes.iter().flatten();
+    let changes = document.resource_changes.iter();
     for planned in changes.filter(|planned| planned.deposed.is_none()) {
         let change = &planned.change;
         if change.after.is_null() {

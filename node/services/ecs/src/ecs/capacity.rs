@@ -95,19 +95,22 @@ fn check_prefix(name: &str) -> Result<(), Exception> {
     Ok(())
 }
 
-#[derive(Default, Deserialize)]
+/// A capacity provider's `managedScaling`.
+#[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct ManagedScaling {
-    status: String,
-    minimum_scaling_step_size: Option<i64>,
-    maximum_scaling_step_size: Option<i64>,
+pub(super) struct ManagedScaling {
+    pub(super) status: Option<String>,
+    pub(super) target_capacity: Option<i64>,
+    pub(super) minimum_scaling_step_size: Option<i64>,
+    pub(super) maximum_scaling_step_size: Option<i64>,
+    pub(super) instance_warmup_period: Option<i64>,
 }
 
 /// Validates managed scaling and termination protection, which applies to the machines that scaling removes.
 fn check_managed(provider: &Map<String, Value>) -> Result<(), Exception> {
     let scaling: ManagedScaling = member(provider, "managedScaling")?;
     let protection: &str = member(provider, "managedTerminationProtection")?;
-    let scales = scaling.status == "ENABLED";
+    let scales = scaling.status.as_deref() == Some("ENABLED");
     let protects = protection == "ENABLED";
     if protects && !scales {
         return Err(Exception::invalid_parameter(

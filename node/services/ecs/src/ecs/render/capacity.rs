@@ -7,6 +7,8 @@ use quorate_core::{ArnScope, State};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::ecs::capacity::ManagedScaling;
+
 /// A capacity provider in a response.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -76,16 +78,6 @@ struct GroupProvider {
     managed_termination_protection: Option<String>,
     #[serde(flatten)]
     others: serde_json::Map<String, Value>,
-}
-
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
-struct ManagedScaling {
-    status: Option<String>,
-    target_capacity: Option<i64>,
-    minimum_scaling_step_size: Option<i64>,
-    maximum_scaling_step_size: Option<i64>,
-    instance_warmup_period: Option<i64>,
 }
 
 /// Fills in the default values.
