@@ -157,7 +157,7 @@ fn new_address(site: &mut Site, load: &Load) -> io::Result<Unavoidable> {
                     .lines()
                     .any(|it| it.split_whitespace().nth(7) == Some(address)))
         })?;
-        super::recovered(site, load)?;
+        super::wait_for_recovery(site, load)?;
     }
     load.record().avoided = None;
     Ok(Unavoidable {

@@ -49,8 +49,9 @@ pub fn run(binary: &Path, out: &Path, stop: &Stop, progress: impl Fn(&str)) -> i
     let mut site = Site::start(stop.clone())?;
     let load = site.install(binary).and_then(|()| {
         let load = Load::start(&site.machines.network()?)?;
-        recovered(&site, &load).map(|()| load)
+        wait_for_recovery(&site, &load).map(|()| load)
     });
+    // The logs are saved first, because they explain a failed set-up.
     site.save_logs(out, "set-up")?;
     let (load, mut verdict) = (load?, Verdict::default());
     for (name, fault) in faults::FAULTS {
@@ -82,14 +83,16 @@ fn observe(
     phase: &mut Phase,
     fault: impl Fn(&mut Site, &Load) -> io::Result<Unavoidable>,
 ) -> io::Result<()> {
-    let (began, before) = (Instant::now(), site.tasks()?);
+    let began = Instant::now();
+    let tasks_before = site.tasks()?;
     let take_requests = || {
         let mut record = load.record();
         (take(&mut record.pages), take(&mut record.writes))
     };
+    // Discard the requests from before the fault.
     take_requests();
-    let ended =
-        fault(site, load).and_then(|unavoidable| recovered(site, load).map(|()| unavoidable));
+    let ended = fault(site, load)
+        .and_then(|unavoidable| wait_for_recovery(site, load).map(|()| unavoidable));
     (phase.pages, phase.writes) = take_requests();
     phase.seconds = began.elapsed().as_secs();
     let unavoidable = ended?;
@@ -98,12 +101,13 @@ fn observe(
     let lost = &acknowledged - &site.rows()?;
     load.record().acknowledged.retain(|row| !lost.contains(row));
     phase.lost_rows = lost.len();
-    phase.check(&unavoidable, &(&site.tasks()? - &before));
+    let new_tasks = &site.tasks()? - &tasks_before;
+    phase.check(&unavoidable, &new_tasks);
     Ok(())
 }
 
 /// Waits until every service runs its desired count, requests succeed, and `quorate status --check` passes.
-fn recovered(site: &Site, load: &Load) -> io::Result<()> {
+fn wait_for_recovery(site: &Site, load: &Load) -> io::Result<()> {
     load.record().streaks = [0; 2];
     site.until(
         "the application is healthy and `quorate status --check` passes",

@@ -27,6 +27,7 @@ mod faults;
 mod guest_kernel;
 mod images;
 mod machine;
+mod migrate;
 mod monitor;
 mod network;
 mod pidfd;

@@ -42,7 +42,7 @@ pub enum WaitError {
         wanted: TaskStatus,
         /// The timeout.
         limit: Duration,
-        /// Each task and its last status.
+        /// Each task and its last status, or why the last call failed.
         seen: String,
     },
     /// A task can no longer reach the wanted status.
@@ -74,9 +74,8 @@ impl Client {
         limit: Duration,
     ) -> Result<Vec<Value>, WaitError> {
         let deadline = Instant::now() + limit;
-        let mut seen = "never seen".to_owned();
         loop {
-            match self
+            let seen = match self
                 .describe("DescribeTasks", json!({"cluster": cluster}), "tasks", tasks)
                 .await
             {
@@ -92,11 +91,11 @@ impl Client {
                         };
                         return Ok(described);
                     }
-                    seen = summary(&now.tasks);
+                    summary(&now.tasks)
                 }
-                Err(error) if error.is_passing() => {}
+                Err(error) if error.is_passing() => format!("the last call failed: {error}"),
                 Err(error) => return Err(error.into()),
-            }
+            };
             if Instant::now() + POLL_PAUSE >= deadline {
                 return Err(WaitError::TimedOut {
                     wanted,

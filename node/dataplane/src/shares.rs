@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 /// A pool whose users are identified by a `K`. A user gets another slot only while it holds fewer slots than are free. One greedy
-/// user therefore gets half of the pool, two get a third each, and a share always remains for the others.
+/// user therefore gets half of the pool, the next gets half of the rest, and a share always remains for the others.
 pub struct Shares<K>(Arc<Mutex<Pool<K>>>);
 
 struct Pool<K> {

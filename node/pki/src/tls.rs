@@ -27,7 +27,6 @@ use crate::{Chain, NODE_NAME};
 /// A node that does not accept a connection within this time is treated as down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
-const UNTRUSTED: &str = "is not trusted";
 
 /// The cryptography of every TLS connection.
 #[must_use]
@@ -156,19 +155,27 @@ pub async fn handshake(
         .connect(name, stream)
         .await;
     handshake.map_err(|error| {
-        let text = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
-            Some(Error::Other(why)) => format!("{address} {UNTRUSTED}: {why}"),
-            _ => format!("the TLS handshake with {address} failed ({error}); check that it is the peer port of a current node"),
-        };
-        io::Error::new(io::ErrorKind::InvalidData, text)
+        let kind = io::ErrorKind::InvalidData;
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(Error::Other(why)) => io::Error::new(kind, UntrustedNode { address: address.to_owned(), why: why.clone() }),
+            _ => io::Error::new(kind, format!("the TLS handshake with {address} failed ({error}); check that it is the peer port of a current node")),
+        }
     })
 }
 
-/// Whether the text of a [`connect`] error, as relayed by gRPC, means that the server's certificate was rejected. Retrying does
-/// not help then.
+#[derive(Debug, thiserror::Error)]
+#[error("{address} is not trusted: {why}")]
+struct UntrustedNode {
+    address: String,
+    why: OtherError,
+}
+
+/// Whether `error` or one of its sources is a handshake that rejected the server's certificate. Retrying does not help then.
 #[must_use]
-pub fn is_untrusted(message: &str) -> bool {
-    message.contains(UNTRUSTED)
+pub fn is_untrusted(error: &(dyn std::error::Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| error.source())
+        .filter_map(|error| error.downcast_ref::<io::Error>()?.get_ref())
+        .any(|cause| cause.is::<UntrustedNode>())
 }
 
 /// The server configuration for the peer port. The handshake accepts any client certificate whose key the client holds, so that a

@@ -100,7 +100,9 @@ async fn tcp(address: String, purpose: Purpose) -> Result<Wire, Status> {
 }
 
 fn unavailable(error: io::Error) -> Status {
-    Status::unavailable(error.to_string())
+    let mut status = Status::unavailable(error.to_string());
+    status.set_source(Arc::new(error));
+    status
 }
 
 /// Connects to `address` over mutual TLS.

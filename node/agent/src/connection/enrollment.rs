@@ -100,6 +100,7 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<JoinOutcome, Age
     let deadline = Instant::now() + JOIN_TIMEOUT;
     loop {
         let mut failures = Vec::new();
+        let mut untrusted = 0;
         let enrollment = &enrollment;
         // The attempts overlap: a dead node must not delay the others, and a slow link needs the full timeout.
         let mut attempts = FuturesUnordered::from_iter(addresses.iter().zip(0..).map(
@@ -113,28 +114,33 @@ pub async fn join(config: &Config, token: &JoinToken) -> Result<JoinOutcome, Age
         ));
         while let Some((address, result)) = attempts.next().await {
             match result {
-                Ok(Ok((reply, _))) => {
-                    let network_problem = match reply.encrypts_network {
-                        true => network::encryption_problem(config).await,
-                        false => None,
-                    };
-                    let site = Some(reply.site).filter(|it| !it.is_empty());
-                    return Ok(JoinOutcome {
-                        site,
-                        network_problem,
-                    });
-                }
+                Ok(Ok((reply, _))) => return Ok(join_outcome(config, reply).await),
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(AgentError::Refused(status.message().to_owned()));
                 }
-                Ok(Err(status)) => failures.push(format!("{address}: {}", status.message())),
+                Ok(Err(status)) => {
+                    untrusted += usize::from(quorate_pki::is_untrusted(&status));
+                    failures.push(format!("{address}: {}", status.message()));
+                }
                 Err(_) => failures.push(format!("{address}: no answer")),
             }
         }
-        if Instant::now() >= deadline || failures.iter().all(|why| quorate_pki::is_untrusted(why)) {
+        if Instant::now() >= deadline || untrusted == failures.len() {
             return Err(AgentError::Unreachable(failures.join("; ")));
         }
         sleep(RETRY).await;
+    }
+}
+
+async fn join_outcome(config: &Config, reply: CertifyReply) -> JoinOutcome {
+    let network_problem = if reply.encrypts_network {
+        network::encryption_problem(config).await
+    } else {
+        None
+    };
+    JoinOutcome {
+        site: Some(reply.site).filter(|site| !site.is_empty()),
+        network_problem,
     }
 }
 

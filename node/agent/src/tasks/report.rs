@@ -10,7 +10,7 @@ use crate::runtime::TaskId;
 
 /// The maximum number of unacknowledged reports. The node acknowledges the last of them at once, and earlier reports with a heartbeat.
 const IN_FLIGHT_MAX: usize = 8;
-/// Encoded size at which a report is cut; the remaining tasks go into the next. Nodes of the first release take 4 MiB.
+/// Encoded size at which a report is cut; the remaining tasks go into the next.
 const REPORT_BYTES: usize = 1 << 20;
 
 /// The reporting state of one session. Reports are never lost within a session.

@@ -39,7 +39,12 @@ impl State {
         let names = without
             .map(|one| &one.name)
             .chain(idle.map(|queue| &queue.cluster));
-        found.extend(names.map(|name| (Invariant::WaitingIsWhole, format!("queue of {name}"))));
+        found.extend(names.map(|name| {
+            (
+                Invariant::WaitingTasksAreConsistent,
+                format!("queue of {name}"),
+            )
+        }));
         found
     }
 
@@ -83,6 +88,11 @@ impl State {
                 .is_some_and(|queue| task.number <= queue.last_number),
         };
         let holds = is_consistent && (!waits || is_attached && is_expected);
-        (!holds).then(|| (Invariant::WaitingIsWhole, format!("task {}", new.id)))
+        (!holds).then(|| {
+            (
+                Invariant::WaitingTasksAreConsistent,
+                format!("task {}", new.id),
+            )
+        })
     }
 }

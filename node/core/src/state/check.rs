@@ -34,12 +34,12 @@ pub enum Invariant {
     TaskIsOfItsService,
     /// A service's deployments have unique ids. Each has a revision and, unless it is a task set, a service deployment record.
     /// Only a service with an EXTERNAL controller has task sets. The number of events is within the retention limit.
-    ServiceIsWhole,
+    ServiceIsConsistent,
     /// A cluster's attached providers exist, and the providers of its tasks and services are attached to it.
     CapacityIsThere,
     /// No task is both waiting and placed. A waiting task refers only to existing resources. A cluster has a queue exactly when
     /// it has queued tasks.
-    WaitingIsWhole,
+    WaitingTasksAreConsistent,
     /// Indexes hold exactly what the tables imply.
     IndexesMatchTables,
 }
@@ -69,7 +69,7 @@ impl State {
         }
         for task in self.tasks() {
             self.check_references(task, &mut found);
-            self.check_member(task, &mut found);
+            self.check_service_membership(task, &mut found);
             check_times(task, &mut found);
         }
         for service in self.services() {
@@ -155,7 +155,7 @@ impl State {
         }
     }
 
-    fn check_member(&self, task: &Task, found: &mut Violations) {
+    fn check_service_membership(&self, task: &Task, found: &mut Violations) {
         let (Some(key), Some(member)) = (task.service_key(), &task.service) else {
             return;
         };
@@ -168,26 +168,57 @@ impl State {
     }
 
     fn check_service(&self, service: &Service, found: &mut Violations) {
-        let ids: BTreeSet<_> = service.deployments.iter().map(|one| one.id).collect();
+        let mut require = |holds: bool, fault: &str| {
+            if !holds {
+                found.add(
+                    Invariant::ServiceIsConsistent,
+                    format!("{} {fault}", service.key),
+                );
+            }
+        };
+        let ids: BTreeSet<_> = service
+            .deployments
+            .iter()
+            .map(|deployment| deployment.id)
+            .collect();
+        let is_external = service.spec.controller == Controller::External;
         let has_revision = |id: &DeploymentId| self.revision(*id).is_some();
         let has_record = |id: &DeploymentId| self.service_deployment(*id).is_some();
-        let is_external = service.spec.controller == Controller::External;
-        let of_sets = ids.iter().filter(|_| is_external);
-        let of_rollouts = ids.iter().filter(|_| !is_external);
-        let mut sets = service.deployments.iter().map(|one| one.set.is_some());
-        let is_consistent = ids.len() == service.deployments.len()
-            && sets.all(|is_set| is_set == is_external)
-            && of_sets.chain(&service.primary_set).all(has_revision)
-            && of_rollouts
+        let has_live_tasks = || self.live_tasks_of(&service.key).next().is_some();
+        require(
+            ids.len() == service.deployments.len(),
+            "has two deployments with one id",
+        );
+        require(
+            service
+                .deployments
+                .iter()
+                .all(|deployment| deployment.set.is_some() == is_external),
+            "has a deployment of another controller's kind",
+        );
+        require(
+            ids.iter()
+                .chain(&service.primary_set)
                 .chain(&service.completed)
-                .all(|id| has_revision(id) && has_record(id))
-            && self.events_of(&service.key).count() as u64 <= EVENTS_KEPT
-            && self.cluster(&service.key.cluster).is_some();
-        let has_ended = service.status == ServiceStatus::Inactive;
-        let lives_on = has_ended && self.live_tasks_of(&service.key).next().is_some();
-        if !is_consistent || lives_on {
-            found.add(Invariant::ServiceIsWhole, format!("{}", service.key));
-        }
+                .all(has_revision),
+            "has a deployment without a revision",
+        );
+        require(
+            (is_external || ids.iter().all(has_record)) && service.completed.iter().all(has_record),
+            "has a deployment without a record",
+        );
+        require(
+            self.events_of(&service.key).count() as u64 <= EVENTS_KEPT,
+            "has too many events",
+        );
+        require(
+            self.cluster(&service.key.cluster).is_some(),
+            "has no cluster",
+        );
+        require(
+            service.status != ServiceStatus::Inactive || !has_live_tasks(),
+            "is INACTIVE and has live tasks",
+        );
     }
 
     fn check_families(&self, found: &mut Violations) {
@@ -237,10 +268,10 @@ impl State {
                 "rebuilt indexes differ".into(),
             );
         }
-        let late = self
+        let in_both_indexes = self
             .tasks()
             .filter(|t| stopping_key(t).is_some() && stopped_key(t).is_some());
-        for task in late {
+        for task in in_both_indexes {
             found.add(
                 Invariant::IndexesMatchTables,
                 format!("{} is stopping and stopped", task.id),
@@ -250,12 +281,16 @@ impl State {
 }
 
 fn check_times(task: &Task, found: &mut Violations) {
-    let stopped = task.last == TaskStatus::Stopped;
-    let has_end = task.stopped_at.is_some() && task.stop_code.is_some();
-    let has_begun = task.last < TaskStatus::Running || stopped || task.started_at.is_some();
-    let lives_on = |container: &Container| container.status != ContainerStatus::Stopped;
-    let outlived = stopped && task.containers.iter().any(lives_on);
-    if stopped != has_end && (stopped || task.stopped_at.is_some()) || !has_begun || outlived {
+    let is_consistent = if task.last == TaskStatus::Stopped {
+        let has_stopped = |container: &Container| container.status == ContainerStatus::Stopped;
+        task.stopped_at.is_some()
+            && task.stop_code.is_some()
+            && task.containers.iter().all(has_stopped)
+    } else {
+        let lacks_start_time = task.last >= TaskStatus::Running && task.started_at.is_none();
+        task.stopped_at.is_none() && !lacks_start_time
+    };
+    if !is_consistent {
         found.add(
             Invariant::TaskTimesMatchStatus,
             format!("{} is {:?}", task.id, task.last),

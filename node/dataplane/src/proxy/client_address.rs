@@ -77,7 +77,7 @@ impl Request {
 
 /// How a connection reaches its target.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Way {
+pub(super) enum TargetRoute {
     /// From the proxy's own address.
     Plain,
     /// From the client's address, to a task of this machine.
@@ -86,22 +86,25 @@ pub(super) enum Way {
     Relay(Ipv4Addr, Request),
 }
 
-impl Way {
-    /// Chooses the way to a target that must see its client's address. Fails rather than show a private address for a public one.
+impl TargetRoute {
+    /// Chooses the route to a target that must see its client's address. Fails rather than show a private address for a public one.
     pub(super) fn choose(
         policy: &FilterPolicy,
         client: Option<Ipv4Addr>,
         target: SocketAddrV4,
     ) -> io::Result<Self> {
-        // Replies cannot reach these addresses through the proxy. Docker shows its gateway in their place too.
+        // A client on one of the cluster's machines gets the proxy's address, because replies to that client would not pass through
+        // the proxy. Docker shows its gateway for such a client too.
         if client.is_some_and(|it| policy.is_on_a_machine(it)) {
             return Ok(Self::Plain);
         }
         let request = Request { client, target };
-        match policy
-            .gateway_for(*target.ip())
-            .filter(|_| policy.is_task(*target.ip()))
-        {
+        let gateway = if policy.is_task(*target.ip()) {
+            policy.gateway_for(*target.ip())
+        } else {
+            None
+        };
+        match gateway {
             Some(_) if policy.is_local_task(*target.ip()) => Ok(Self::Local(request)),
             Some(gateway) => Ok(Self::Relay(gateway, request)),
             None if client.is_some_and(|it| policy.distance(it) == Distance::Internet) => {
@@ -173,7 +176,8 @@ pub(super) async fn relay_tcp(
     if !is_allowed(shared, from, request) {
         return stream.write_u8(REFUSED).await;
     }
-    let connecting = Way::Local(request).connect(request.socket(Type::STREAM)?, request.target);
+    let connecting =
+        TargetRoute::Local(request).connect(request.socket(Type::STREAM)?, request.target);
     let Ok(Ok(task)) = timeout(RELAY_LIMIT, connecting).await else {
         return stream.write_u8(REFUSED).await;
     };
@@ -284,7 +288,7 @@ mod tests {
     #[test]
     fn a_public_client_is_never_shown_as_a_private_address() {
         let way = |client: [u8; 4]| {
-            Way::choose(
+            TargetRoute::choose(
                 &FilterPolicy::default(),
                 Some(client.into()),
                 "10.0.0.5:80".parse().unwrap(),
@@ -297,7 +301,7 @@ mod tests {
                 way([192, 168, 1, 9]),
                 way([127, 0, 0, 1])
             ],
-            [None, Some(Way::Plain), Some(Way::Plain)]
+            [None, Some(TargetRoute::Plain), Some(TargetRoute::Plain)]
         );
     }
 }

@@ -9,7 +9,7 @@ use socket2::{SockRef, Socket, Type};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
-use super::client_address::Way;
+use super::client_address::TargetRoute;
 use super::group::{Affinity, Group, Lease, Settings};
 use super::stream::Stream;
 use super::{Shared, tls};
@@ -147,14 +147,14 @@ pub(super) fn socket(
     target: SocketAddrV4,
     origin: &Origin<'_>,
     (kind, keeps_client_address): (Type, bool),
-) -> io::Result<(Socket, SocketAddrV4, Way)> {
+) -> io::Result<(Socket, SocketAddrV4, TargetRoute)> {
     check_groups(shared, target, origin, kind)?;
     let policy = shared.policy.read();
     let client = origin.client.map(|(from, _)| *from.ip());
     let way = if keeps_client_address {
-        Way::choose(&policy, client, target)?
+        TargetRoute::choose(&policy, client, target)?
     } else {
-        Way::Plain
+        TargetRoute::Plain
     };
     let (socket, to) = way.socket(target, policy.is_task(*target.ip()), kind)?;
     Ok((socket, to, way))

@@ -147,6 +147,7 @@ pub(super) fn prepare(
     tls: Option<Session>,
 ) {
     let headers = &mut head.headers;
+    // The console sets its cookies for this path, so browsers send them with no other request.
     if head.uri.path().starts_with("/console") {
         remove_console_cookies(headers);
     }
@@ -161,30 +162,21 @@ pub(super) fn prepare(
         return;
     };
     if ingress.drops_invalid_headers {
-        let invalid = headers.keys().filter(|name| {
-            !name
-                .as_str()
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        });
-        invalid
-            .cloned()
-            .collect::<Vec<_>>()
-            .into_iter()
-            .for_each(|name| drop(headers.remove(name)));
+        remove_invalid_headers(headers);
     }
     match ingress.forwarded_for {
         ForwardedFor::Preserve => {}
         ForwardedFor::Remove => drop(headers.remove(FORWARDED_FOR)),
         ForwardedFor::Append { with_port } => {
-            let own = with_port
-                .then(|| {
-                    format!("{}:{port}", client.to_str().unwrap_or_default())
-                        .parse()
-                        .ok()
-                })
-                .flatten();
-            if headers.append(FORWARDED_FOR, own.unwrap_or_else(|| client.clone())) {
+            let with_its_port = || {
+                format!("{}:{port}", client.to_str().unwrap_or_default())
+                    .parse()
+                    .ok()
+            };
+            let entry = if with_port { with_its_port() } else { None };
+            let had_earlier_value =
+                headers.append(FORWARDED_FOR, entry.unwrap_or_else(|| client.clone()));
+            if had_earlier_value {
                 join(headers, FORWARDED_FOR, b", ");
             }
         }
@@ -205,6 +197,17 @@ pub(super) fn prepare(
         });
         names.iter().for_each(|name| drop(headers.remove(name)));
         headers.extend(names.iter().cloned().zip(values.into_iter().flatten()));
+    }
+}
+
+/// Removes the headers whose names have a character other than a letter, a digit or a hyphen.
+fn remove_invalid_headers(headers: &mut HeaderMap) {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+    let invalid = headers
+        .keys()
+        .filter(|name| !name.as_str().bytes().all(is_valid));
+    for name in Vec::from_iter(invalid.cloned()) {
+        headers.remove(name);
     }
 }
 
@@ -313,6 +316,7 @@ pub(super) fn location(
     frontend: &Frontend,
 ) -> Option<HeaderValue> {
     let (host, port) = (host_name(&head.headers), frontend.port.to_string());
+    // A template is split at each `#{`, so a placeholder's name is matched together with its closing brace.
     let values = [
         (
             "protocol}",

@@ -17,7 +17,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Shared;
-use super::client_address::Way;
+use super::client_address::TargetRoute;
 use super::connection::affinity;
 use super::dial::{self, Origin};
 use super::group::Lease;
@@ -199,7 +199,7 @@ fn open(
         .sends_proxy_header
         .then(|| dial::proxy_header(origin.client, Type::DGRAM));
     let prefix = |way| {
-        let request = if let Way::Relay(_, request) = way {
+        let request = if let TargetRoute::Relay(_, request) = way {
             Some(request.encode())
         } else {
             None

@@ -142,6 +142,7 @@ async fn invitation(token: &JoinToken, trust: &Trust) -> Result<InviteReply, Joi
     );
     loop {
         let mut failures = Vec::new();
+        let mut untrusted = 0;
         for address in &token.addresses {
             let mut client = MachinesClient::new(connect.to(address));
             match timeout(
@@ -156,11 +157,14 @@ async fn invitation(token: &JoinToken, trust: &Trust) -> Result<InviteReply, Joi
                 Ok(Err(status)) if status.code() == Code::PermissionDenied => {
                     return Err(JoinError::Refused(status.message().to_owned()));
                 }
-                Ok(Err(status)) => failures.push(format!("{address}: {}", status.message())),
+                Ok(Err(status)) => {
+                    untrusted += usize::from(quorate_pki::is_untrusted(&status));
+                    failures.push(format!("{address}: {}", status.message()));
+                }
                 Err(_) => failures.push(format!("{address}: no answer")),
             }
         }
-        if Instant::now() >= deadline || failures.iter().all(|why| quorate_pki::is_untrusted(why)) {
+        if Instant::now() >= deadline || untrusted == failures.len() {
             return Err(JoinError::Unreachable(failures.join("; ")));
         }
         sleep(RETRY).await;

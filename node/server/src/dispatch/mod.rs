@@ -59,7 +59,7 @@ pub struct AgentKey(pub String);
 const STREAMS_MAX: usize = 20_000;
 /// Messages queued for one agent. An agent that does not read them in time is disconnected, and reconnects elsewhere.
 const OUTBOX_MESSAGES: usize = 64;
-/// The limit of one message from an agent: agents of the first release send a full report in one message.
+/// The limit of one message from an agent.
 const AGENT_MESSAGE_BYTES: usize = 16 << 20;
 
 /// Serves all agents that connect to this node. Clones share their state.

@@ -60,7 +60,7 @@ const ROUND_MAX: Duration = Duration::from_secs(6);
 const SESSION_MIN: Duration = Duration::from_secs(1);
 /// How long after this agent has abandoned a registration it may still be committed, and supersede the agent's next registration.
 const LATE_COMMIT_WINDOW: Duration = Duration::from_secs(30);
-/// The size limit for a message from a node. A node of the first release sends the full set in one message.
+/// The size limit for a message from a node.
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Capacity of the outgoing queue: all reports in flight, the heartbeats of one silence timeout, and requests.
 const OUTBOX: usize = 32;

@@ -30,8 +30,12 @@ pub(super) async fn unreached(
         mtu as usize - IP_AND_UDP_HEADER_BYTES,
     );
     let (from_task, from_proxy) = tokio::try_join!(
-        Origin::Namespace(&task.namespace).unechoed(targets.clone(), full_size, PEER_LIMIT),
-        Origin::Proxy.unechoed(targets, SMALL_BYTES, PEER_LIMIT),
+        Origin::Namespace(&task.namespace).targets_without_echo(
+            targets.clone(),
+            full_size,
+            PEER_LIMIT
+        ),
+        Origin::Proxy.targets_without_echo(targets, SMALL_BYTES, PEER_LIMIT),
     )?;
     let problem = |peer: &Peer| {
         let from = match (

@@ -69,20 +69,20 @@ impl Origin<'_> {
         };
         // Allow extra time, because the response comes from the data plane, which may be busy, and not from the kernel.
         let silent = self
-            .exchange([server].into(), DNS_QUERY, is_answer, 2 * ANSWER_LIMIT)
+            .silent_targets([server].into(), DNS_QUERY, is_answer, 2 * ANSWER_LIMIT)
             .await?;
         Ok(silent.is_empty())
     }
 
     /// The targets that do not return a datagram with this many bytes of payload.
-    pub(super) async fn unechoed(
+    pub(super) async fn targets_without_echo(
         self,
         targets: BTreeSet<SocketAddrV4>,
         bytes: usize,
         limit: Duration,
     ) -> io::Result<BTreeSet<SocketAddrV4>> {
         let is_answer = |reply: &[u8]| reply.len() == bytes && reply[0] == REPLY;
-        self.exchange(targets, &vec![REQUEST; bytes], is_answer, limit)
+        self.silent_targets(targets, &vec![REQUEST; bytes], is_answer, limit)
             .await
     }
 
@@ -92,10 +92,14 @@ impl Origin<'_> {
         bytes: usize,
         limit: Duration,
     ) -> io::Result<bool> {
-        Ok(self.unechoed([to].into(), bytes, limit).await?.is_empty())
+        Ok(self
+            .targets_without_echo([to].into(), bytes, limit)
+            .await?
+            .is_empty())
     }
 
-    async fn exchange(
+    /// Resends `request` until every target has answered or `limit` has passed. Returns the targets that have not answered.
+    async fn silent_targets(
         self,
         mut waiting: BTreeSet<SocketAddrV4>,
         request: &[u8],
@@ -149,8 +153,8 @@ pub(super) struct TestListener {
 }
 
 impl TestListener {
-    /// Listens on `port`. If another program holds the TCP port, that program responds to the probe instead. A program that holds
-    /// the UDP port would not respond, so a free port is tested, which shows the firewall's default policy.
+    /// Listens on `port`. If another program holds the TCP port, that program responds to the probe instead. If another program
+    /// holds the UDP port, this listens on a free port. The probe then tests only the firewall's default policy.
     pub(super) fn open(host: Ipv4Addr, port: HostPort) -> io::Result<Self> {
         let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
         let mut address = SocketAddrV4::new(host, port.number);

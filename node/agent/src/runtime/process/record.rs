@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::process::Pid;
@@ -132,8 +131,7 @@ pub(super) fn prepare(home: &Path) -> io::Result<()> {
         if files.spec()?.is_none() {
             files.remove()?;
         } else {
-            // The first release made this file world-readable, although it holds the environment.
-            fs::set_permissions(files.path("spec.json"), fs::Permissions::from_mode(0o600))?;
+            crate::migrate::protect_process_specification(&files.path("spec.json"))?;
         }
     }
     remove_orphaned_records(home, &known)

@@ -242,9 +242,8 @@ impl Endpoint {
         let mac = hex::decode(parts.next()?)
             .ok()
             .filter(|mac| mac.len() == MAC_BYTES)?;
-        // A container that an earlier release started has one MAC for all its URLs.
         let is_valid = |prefix| self.mac(prefix, &key).verify_truncated_left(&mac).is_ok();
-        (is_valid(prefix) || is_valid("")).then_some(key)
+        (is_valid(prefix) || is_valid(crate::migrate::SHARED_MAC_PREFIX)).then_some(key)
     }
 
     fn mac(&self, prefix: &str, key: &ContainerKey) -> Hmac<Sha256> {

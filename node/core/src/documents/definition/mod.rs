@@ -272,6 +272,9 @@ impl ContainerSpec {
             return Err(DefinitionError::NoImage);
         }
         self.check_memory(task)?;
+        if self.stop_timeout_s > 3600 {
+            return Err(self.setting("'stopTimeout' must be at most 3600 seconds.".into()));
+        }
         self.check_ports(task.network_mode)
     }
 
@@ -287,9 +290,6 @@ impl ContainerSpec {
         }
         if task.memory_mib > 0 && self.memory_reserved() > task.memory_mib {
             return Err(self.setting("Its memory must not exceed the memory of the task.".into()));
-        }
-        if self.stop_timeout_s > 3600 {
-            return Err(self.setting("'stopTimeout' must be at most 3600 seconds.".into()));
         }
         Ok(())
     }

@@ -23,6 +23,7 @@ const SUFFIX: &str = "segment";
 pub(super) struct Segments {
     files: Arc<dyn Files>,
     dir: PathBuf,
+    /// Maps each range of record indexes to the frame that holds it.
     runs: RwLock<Runs<FramePosition>>,
     tail: Mutex<Tail>,
 }
@@ -45,12 +46,15 @@ impl Segments {
             .create_dir_all(dir)
             .map_err(EngineError::io("create", dir))?;
         disk::sync_files(&*files, dir).map_err(EngineError::io("sync", dir))?;
+        let all = list_segments(&*files, dir)?;
+        // A power cut can bring back a deleted segment. Segments before a gap in the numbering are such leftovers, and are not needed.
+        let (leftovers, segments) = split_at_last_gap(&all);
         let Replay {
             mut head,
             runs,
             oldest,
             end,
-        } = Replay::run(&*files, dir)?;
+        } = Replay::run(&*files, dir, segments)?;
         let tail = match end {
             // The newest segment has no complete frame: a crash interrupted its creation.
             Some(FramePosition { segment, offset: 0 }) => {
@@ -64,21 +68,37 @@ impl Segments {
             },
             None => start_segment(&*files, dir, 1, 1, head.clone())?,
         };
-        let (first, next) = (runs.first().map(|run| run.first), runs.next());
+        let first = runs.first().map(|run| run.first);
         let engine = Segments {
             files,
             dir: dir.to_owned(),
             runs: RwLock::new(runs),
             tail: Mutex::new(tail),
         };
-        let last = next
-            .map(|next| engine.read(next - 1, next - 1, 1))
-            .transpose()?;
-        head.locate(
-            first,
-            last.and_then(|records| records.first().map(Record::id)),
-        )?;
+        head.locate(first, engine.last_record()?.as_ref().map(Record::id))?;
+        if !leftovers.is_empty() && head.purged.is_none() {
+            return Err(EngineError::damaged(format!(
+                "segment {} is absent",
+                oldest - 1
+            )));
+        }
+        // Only now is it certain that the gap is not a lost segment, in which case the operator needs the files before it.
+        for segment in leftovers {
+            let path = segment_path(dir, *segment);
+            engine
+                .files
+                .remove_file(&path)
+                .map_err(EngineError::io("remove", &path))?;
+        }
         Ok((engine, head))
+    }
+
+    fn last_record(&self) -> Result<Option<Record>, EngineError> {
+        let Some(next) = self.runs.read().next() else {
+            return Ok(None);
+        };
+        // A read returns at least one record, whatever its limit in bytes.
+        Ok(self.read(next - 1, next - 1, 1)?.pop())
     }
 
     /// Removes the segments that hold no record any more, oldest first.
@@ -176,17 +196,16 @@ struct Replay {
     end: Option<FramePosition>,
 }
 
+/// Splits ascending segment numbers into those before the last gap, and the consecutive numbers after it.
+fn split_at_last_gap(segments: &[u64]) -> (&[u64], &[u64]) {
+    let gap = segments
+        .array_windows()
+        .rposition(|[before, after]| before + 1 != *after);
+    segments.split_at(gap.map_or(0, |before| before + 1))
+}
+
 impl Replay {
-    fn run(files: &dyn Files, dir: &Path) -> Result<Replay, EngineError> {
-        let all = list_segments(files, dir)?;
-        // A power cut can bring back a deleted segment. Segments before a gap in the numbering are such leftovers, and are not needed.
-        let kept = all
-            .iter()
-            .rev()
-            .zip((0..=all.last().copied().unwrap_or(0)).rev())
-            .take_while(|(a, b)| **a == *b)
-            .count();
-        let (stray, segments) = all.split_at(all.len() - kept);
+    fn run(files: &dyn Files, dir: &Path, segments: &[u64]) -> Result<Replay, EngineError> {
         let oldest = segments.first().copied().unwrap_or(1);
         let mut replay = Replay {
             head: Head::default(),
@@ -196,12 +215,6 @@ impl Replay {
         };
         for segment in segments {
             replay.segment(files, dir, *segment, Some(segment) == segments.last())?;
-        }
-        for segment in stray {
-            let path = segment_path(dir, *segment);
-            files
-                .remove_file(&path)
-                .map_err(EngineError::io("remove", &path))?;
         }
         Ok(replay)
     }

@@ -370,6 +370,39 @@ fn segments_are_removed_once_purged_and_a_torn_start_is_mended() {
 }
 
 #[test]
+fn a_lost_segment_is_damage_and_the_segments_before_it_stay() {
+    for is_purged in [false, true] {
+        let dir = TempDir::new().unwrap();
+        let segment = |number: u64| dir.path().join(format!("{number:016x}.segment"));
+        let (engine, _) = open(EngineKind::Segments, dir.path());
+        for index in 1..=40 {
+            engine
+                .commit(&batch_of([record(1, index, RECORD_BYTES_MAX)]))
+                .unwrap();
+        }
+        if is_purged {
+            let mut purge = Batch::default();
+            purge.purge(peer::LogId {
+                term: 1,
+                node: 0,
+                index: 2,
+            });
+            engine.commit(&purge).unwrap();
+        }
+        drop(engine);
+        assert!(segment(3).exists());
+        std::fs::remove_file(segment(2)).unwrap();
+        let files: Arc<dyn Files> = Arc::new(Fs);
+        let error = EngineKind::Segments
+            .open(&files, dir.path())
+            .err()
+            .expect("the log lacks records");
+        assert!(error.to_string().contains("absent"), "{error}");
+        assert!(segment(1).exists());
+    }
+}
+
+#[test]
 fn a_half_written_snapshot_of_sled_does_not_hinder_the_next_start() {
     let dir = TempDir::new().unwrap();
     let (engine, _) = open(EngineKind::Sled, dir.path());

@@ -1,5 +1,5 @@
-//! DescribeTaskOutput, a Quorate extension: returns the last output of failed containers. ECS has no such call. There, the output
-//! is available only if the task definition configures logging.
+//! DescribeTaskOutput, a Quorate extension: returns the last output of failed containers, and the settings that a task's machine
+//! could not apply. ECS has no such call. There, the output is available only if the task definition configures logging.
 
 use bytes::Bytes;
 use quorate_aws::exception::Exception;
@@ -13,7 +13,8 @@ use quorate_services_ecs::ecs::clusters;
 use quorate_services_ecs::ecs::render::{self, Failure};
 use quorate_services_ecs::ecs::tasks::{DESCRIBED_MAX, find};
 
-/// Returns at most 20 lines and 1 KiB for each container that exited with a non-zero code. The output is kept as long as the stopped task.
+/// Agents report output only for containers that exited with a non-zero code, and cut it to 20 lines and 1 KiB. The output is kept
+/// as long as the stopped task.
 pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exception> {
     let asked: DescribeTaskOutput = input.read()?;
     check_list("Tasks", &asked.tasks, DESCRIBED_MAX)?;
@@ -37,22 +38,26 @@ pub(crate) fn describe(cx: &Context<'_>, input: Input) -> Result<Bytes, Exceptio
 }
 
 fn output(cx: &Context<'_>, task: &Task) -> admin::TaskOutput {
-    let instance = cx.state.instance(&task.instance);
-    let has_attribute = |name: &str| instance.is_some_and(|one| one.attribute(name).is_some());
-    let definition = cx.state.definition(&task.definition);
-    let not_applied = definition.map(|one| one.not_applied(cx.state.table(), has_attribute));
     admin::TaskOutput {
-        not_applied: not_applied
-            .into_iter()
-            .flatten()
-            .map(str::to_owned)
-            .collect(),
+        not_applied: settings_not_applied(cx, task),
         task_arn: cx.arn_scope.task(&task.cluster, task.id),
-        containers: task.containers.iter().map(printed).collect(),
+        containers: task.containers.iter().map(container_output).collect(),
     }
 }
 
-fn printed(container: &Container) -> admin::ContainerOutput {
+/// The settings of the task's definition for which its instance lacks the capability.
+fn settings_not_applied(cx: &Context<'_>, task: &Task) -> Vec<String> {
+    let Some(definition) = cx.state.definition(&task.definition) else {
+        return Vec::new();
+    };
+    let instance = cx.state.instance(&task.instance);
+    let has_attribute =
+        |name: &str| instance.is_some_and(|instance| instance.attribute(name).is_some());
+    let settings = definition.not_applied(cx.state.table(), has_attribute);
+    settings.into_iter().map(str::to_owned).collect()
+}
+
+fn container_output(container: &Container) -> admin::ContainerOutput {
     admin::ContainerOutput {
         name: container.name.clone(),
         exit_code: container.exit_code,

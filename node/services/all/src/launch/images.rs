@@ -16,22 +16,26 @@ pub(crate) fn missing_image(
     exempt_prefix: Option<&str>,
 ) -> Option<String> {
     let running = &running.container_definitions;
+    // A new service has no running task to lose.
     if running.is_empty() {
         return None;
     }
     for container in &wanted.container_definitions {
         let image = container.image.as_str();
-        let is_missing = ImageName::in_registry(cx.state, cx.arn_scope, image).is_some_and(|it| {
-            exempt_prefix.is_none_or(|prefix| !it.repository.starts_with(prefix))
-                && image_rows::image(cx.state, it.repository, it.reference).is_none()
-        });
+        let Some(name) = ImageName::in_registry(cx.state, cx.arn_scope, image) else {
+            continue;
+        };
+        let is_exempt = exempt_prefix.is_some_and(|prefix| name.repository.starts_with(prefix));
+        let is_running = running.iter().any(|old| old.image == image);
+        let is_stored = image_rows::image(cx.state, name.repository, name.reference).is_some();
+        if is_exempt || is_running || is_stored {
+            continue;
+        }
         // Only a caller who may pull from a repository learns which tags it has.
-        if is_missing
-            && running.iter().all(|it| it.image != image)
-            && needs_to_pull(cx.state, cx.arn_scope, image)
-                .into_iter()
-                .all(|need| access::check(cx, need).is_ok())
-        {
+        let may_pull = needs_to_pull(cx.state, cx.arn_scope, image)
+            .into_iter()
+            .all(|need| access::check(cx, need).is_ok());
+        if may_pull {
             return Some(format!(
                 "the cluster's registry does not have {image:.500}, so the service would stop and not start again. Push the image, or correct its name."
             ));

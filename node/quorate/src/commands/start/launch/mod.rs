@@ -43,7 +43,7 @@ pub(crate) struct LaunchArgs {
     /// Remove a variable or a secret that an earlier launch set (repeatable)
     #[arg(long, value_name = "NAME")]
     unset: Vec<String>,
-    /// Return everything that this call omits to its default. Only the volumes and the URL stay
+    /// Reset every option that you omit to its default. The service keeps its volumes and its URL
     #[arg(long)]
     reset: bool,
     /// Keep the data at this container path in a sticky volume (repeatable). Volumes that the image declares are always kept
@@ -95,7 +95,8 @@ fn say(line: &str) {
     let _ = writeln!(std::io::stderr(), "{}", crate::escape::value(line));
 }
 
-async fn service(
+/// Returns `None` if the service is missing or INACTIVE.
+async fn find_service(
     client: &Client,
     cluster: &str,
     name: &str,
@@ -119,6 +120,18 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         .request(&admin::LaunchService(request))
         .await
         .map_err(refusal)?;
+    report_launch(&launched, &name);
+    if !args.detach {
+        wait_for_url(&client, args, &name, &launched.url).await?;
+    }
+    show_text(
+        client_args.output,
+        &launched,
+        &format!("{}\n", launched.url),
+    )
+}
+
+fn report_launch(launched: &admin::Launched, name: &str) {
     let volumes = launched
         .volumes
         .iter()
@@ -128,51 +141,50 @@ pub(crate) async fn run(args: &LaunchArgs, client_args: &ClientArgs) -> Result<(
         launched.container_port,
         String::from_iter(volumes)
     ));
-    if launched.deploys {
-        for what in &launched.removed {
-            say(&format!("removing {what}"));
-        }
-        say(&format!(
-            "deploying {} as the service {name}",
-            launched.task_definition
-        ));
-    } else {
-        say("nothing has changed");
+    if !launched.deploys {
+        return say("nothing has changed");
     }
-    if !args.detach {
-        let service = service(&client, &args.cluster, &name)
-            .await?
-            .unwrap_or_default();
-        let limit = Duration::from_secs(args.timeout);
-        let fetched = Box::pin(wait::until_it_answers(
-            &client,
-            &service,
-            &launched.url,
-            limit,
-        ))
-        .await?;
-        say(&format!(
-            "the service answers with status {}; `quorate logs {name}` shows its output",
-            fetched.status
-        ));
-        if !fetched.resolves {
-            say(&format!(
-                "the host name does not resolve on this machine: add a DNS record that points to {}",
-                fetched.address
-            ));
-        }
+    for what in &launched.removed {
+        say(&format!("removing {what}"));
     }
-    show_text(
-        client_args.output,
-        &launched,
-        &format!("{}\n", launched.url),
-    )
+    say(&format!(
+        "deploying {} as the service {name}",
+        launched.task_definition
+    ));
+}
+
+async fn wait_for_url(
+    client: &Client,
+    args: &LaunchArgs,
+    name: &str,
+    url: &str,
+) -> Result<(), Failure> {
+    let service = find_service(client, &args.cluster, name)
+        .await?
+        .unwrap_or_default();
+    let limit = Duration::from_secs(args.timeout);
+    let fetched = Box::pin(wait::until_it_answers(client, &service, url, limit)).await?;
+    let cluster = match args.cluster.as_str() {
+        "default" => String::new(),
+        other => format!(" --cluster {other}"),
+    };
+    say(&format!(
+        "the service answers with status {}; `quorate logs {name}{cluster}` shows its output",
+        fetched.status
+    ));
+    if !fetched.resolves {
+        say(&format!(
+            "the host name does not resolve on this machine: add a DNS record that points to {}",
+            fetched.address
+        ));
+    }
+    Ok(())
 }
 
 /// If a service of this name was deleted, waits until it has stopped or the timeout has passed.
 async fn wait_for_draining(client: &Client, args: &LaunchArgs, name: &str) -> Result<(), Failure> {
     for second in 0..args.timeout {
-        let found = service(client, &args.cluster, name).await?;
+        let found = find_service(client, &args.cluster, name).await?;
         if found.is_none_or(|it| it.status == "ACTIVE") {
             break;
         }

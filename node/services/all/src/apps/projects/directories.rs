@@ -44,6 +44,67 @@ pub(super) struct Seeds {
     pub(super) refilled: BTreeSet<String>,
 }
 
+/// What to do about the seed of one directory.
+enum SeedChoice<'a> {
+    /// The volume keeps its content. If no service has written to it, this is the upload that it came from.
+    KeepContent(Option<&'a Directory>),
+    /// An earlier upload has the same content.
+    Reuse(&'a Directory),
+    /// The directory needs a seed of its own.
+    Upload,
+    /// The directory needs a seed of its own, which replaces the content of its volume.
+    Refill,
+}
+
+/// A directory of the checkout that runs `up`.
+struct LocalDirectory<'a> {
+    directory: &'a Directory,
+    /// Owners and modes differ between checkouts, so they count only when they change within one checkout.
+    has_new_permissions: bool,
+    /// The directory in the project's earlier versions, newest first.
+    uploads: Vec<&'a Directory>,
+}
+
+impl<'a> LocalDirectory<'a> {
+    fn equals(&self, upload: &Directory) -> bool {
+        !self.has_new_permissions
+            && !upload.fingerprint.is_empty()
+            && upload.fingerprint == self.directory.fingerprint
+    }
+
+    /// The choice for a read-only directory, and for a volume that has no data yet.
+    fn choose_for_new_copy(&self) -> SeedChoice<'a> {
+        match self.uploads.first() {
+            Some(newest) if self.equals(newest) => SeedChoice::Reuse(newest),
+            _ => SeedChoice::Upload,
+        }
+    }
+
+    /// The choice for a volume that still has the content of the seed with this digest.
+    fn choose_for_unwritten_volume(&self, seed: &str) -> SeedChoice<'a> {
+        let has_that_seed =
+            |directory: &Directory| directory.image.as_deref().map(digest) == Some(seed);
+        let upload = self
+            .uploads
+            .iter()
+            .copied()
+            .find(|upload| has_that_seed(upload));
+        let was_empty = seed.is_empty() || upload.is_some_and(|upload| upload.is_empty);
+        // A user may give an empty directory to the service's user, so that the service can write to it.
+        let only_permissions_changed = was_empty && self.has_new_permissions;
+        // A fresh checkout lacks the directories that Git ignores, and must not empty their volumes.
+        let has_nothing_to_upload = !self.directory.has_seed
+            || self.directory.fingerprint.is_empty()
+            || self.directory.is_empty && !only_permissions_changed;
+        match upload {
+            _ if has_nothing_to_upload => SeedChoice::KeepContent(upload),
+            Some(upload) if self.equals(upload) => SeedChoice::Reuse(upload),
+            _ if has_that_seed(self.directory) => SeedChoice::Upload,
+            _ => SeedChoice::Refill,
+        }
+    }
+}
+
 /// Sets the image of each directory to the seed that its volume is to have, or to `None` if the volume keeps its content.
 pub(super) fn resolve(
     state: &State,
@@ -56,63 +117,66 @@ pub(super) fn resolve(
     let checkout = project
         .checkouts
         .iter()
-        .find(|it| it.origin.is_same_checkout(&specification.origin));
-    let exists = |image: &str| {
-        split_image(image).is_some_and(|(_, repository, digest)| {
-            image_rows::image(state, repository, digest).is_some()
-        })
-    };
+        .find(|checkout| checkout.origin.is_same_checkout(&specification.origin));
     for (name, directory) in &mut specification.directories {
-        // Owners and modes differ between checkouts, so they count only when they change within one checkout.
-        let has_new_permissions = checkout
-            .and_then(|it| it.permissions.get(name))
-            .is_some_and(|it| *it != directory.permissions);
-        let is_unchanged = |sent: &&Directory| {
-            !has_new_permissions
-                && sent.fingerprint == directory.fingerprint
-                && !sent.fingerprint.is_empty()
+        let given = directory.clone();
+        let local = LocalDirectory {
+            directory: &given,
+            has_new_permissions: checkout
+                .and_then(|checkout| checkout.permissions.get(name))
+                .is_some_and(|permissions| *permissions != given.permissions),
+            uploads: history
+                .values()
+                .rev()
+                .filter_map(|version| version.directories.get(name))
+                .collect(),
         };
-        let mut earlier = history
-            .values()
-            .rev()
-            .filter_map(|it| it.directories.get(name));
-        let reused = match sticky
-            .get(name)
-            .filter(|_| has_data(state, &project.cluster, name))
-        {
-            None => earlier.next().filter(is_unchanged),
-            Some(volume) => {
-                let seed =
-                    unwritten_seed(state, &project.cluster, name).filter(|_| volume.is_directory());
-                let sent =
-                    earlier.find(|it| seed.is_some() && it.image.as_deref().map(digest) == seed);
-                // A fresh checkout lacks the directories that Git ignores, and must not empty their volumes.
-                let was_empty = seed == Some("") || sent.is_some_and(|it| it.is_empty);
-                let is_absent = !directory.has_seed
-                    || directory.fingerprint.is_empty()
-                    || directory.is_empty && !(was_empty && has_new_permissions);
-                if seed.is_none() || is_absent {
-                    directory.image = None;
-                    directory.has_seed = false;
-                } else if sent.filter(is_unchanged).is_none()
-                    && directory.image.as_deref().map(digest) != seed
-                {
-                    seeds.refilled.insert(name.clone());
+        let choice = match sticky.get(name) {
+            Some(volume) if has_data(state, &project.cluster, name) => {
+                match unwritten_seed(state, &project.cluster, name) {
+                    Some(seed) if volume.is_directory() => local.choose_for_unwritten_volume(seed),
+                    _ => SeedChoice::KeepContent(None),
                 }
-                sent.filter(|it| is_absent || is_unchanged(it))
             }
+            _ => local.choose_for_new_copy(),
         };
-        if let Some(sent) = reused.filter(|it| it.image.as_deref().is_some_and(exists)) {
-            *directory = Directory {
-                permissions: directory.permissions.clone(),
-                ..sent.clone()
-            };
+        match choice {
+            SeedChoice::KeepContent(upload) => {
+                directory.image = None;
+                directory.has_seed = false;
+                if let Some(upload) = upload {
+                    reuse_if_stored(state, upload, directory);
+                }
+            }
+            SeedChoice::Reuse(upload) => reuse_if_stored(state, upload, directory),
+            SeedChoice::Upload => {}
+            SeedChoice::Refill => {
+                seeds.refilled.insert(name.clone());
+            }
         }
         if directory.has_seed && directory.image.is_none() {
             seeds.missing.insert(name.clone());
         }
     }
     seeds
+}
+
+/// Gives `directory` the seed of an earlier upload, if the registry still has that seed.
+fn reuse_if_stored(state: &State, upload: &Directory, directory: &mut Directory) {
+    let is_stored =
+        upload
+            .image
+            .as_deref()
+            .and_then(split_image)
+            .is_some_and(|(_, repository, digest)| {
+                image_rows::image(state, repository, digest).is_some()
+            });
+    if is_stored {
+        *directory = Directory {
+            permissions: directory.permissions.clone(),
+            ..upload.clone()
+        };
+    }
 }
 
 impl Pass<'_> {
@@ -136,28 +200,26 @@ impl Pass<'_> {
     pub(super) fn confirm_refills(&mut self) -> Flow {
         let cx = self.steps.cx;
         let cluster = &self.project.cluster;
-        let stale = self.project.work.refilled.iter().find_map(|name| {
-            cx.state
-                .tasks_mounting(cx.state.volume_holder(cluster, name)?, name)
-                .next()?;
-            self.specification.directories.get_key_value(name)
-        });
+        // An agent refills a volume when a task starts with it, so a volume that no task mounts is not awaited.
+        let is_mounted = |name: &&String| {
+            let holder = cx.state.volume_holder(cluster, name);
+            holder.is_some_and(|holder| cx.state.tasks_mounting(holder, name).next().is_some())
+        };
+        let mut awaited = self.project.work.refilled.iter().filter(is_mounted);
+        let stale = awaited.find_map(|name| self.specification.directories.get_key_value(name));
         let Some((name, Directory { path, .. })) = stale else {
             return Ok(());
         };
         if unwritten_seed(cx.state, cluster, name).is_none() {
-            // The next `up` must report the edit again.
+            // The first checkout is the one that ran this `up`. Its next `up` must report the edit again, so this change is committed.
             if let Some(checkout) = self.project.checkouts.first_mut() {
                 checkout.fingerprints.remove(name);
             }
             self.fail(format!("The services run, but may not have your edits of {path}, because something has written to the volume {name}. Copy single files with `quorate cp`"), None);
             return Err(Stop::Commit);
         }
-        if cx
-            .now
-            .since_ms(*self.project.work.refill_awaited_at.get_or_insert(cx.now))
-            > REPORT_MS
-        {
+        let awaited_at = *self.project.work.refill_awaited_at.get_or_insert(cx.now);
+        if cx.now.since_ms(awaited_at) > REPORT_MS {
             return Err(invalid(format!("The services still have the old content of {path}, because a running container was using its files. Run `quorate down`, and then `quorate up`.")).into());
         }
         self.wait_for(format!("the new content of {path}"))

@@ -1,4 +1,4 @@
-//! Rows of the generic table that need attention: load balancers, schedules, alarms, certificates and policies.
+//! Finds the load balancers, schedules, alarms, certificates and policies that need an operator's attention.
 
 use quorate_resources::cloudwatch::{Alarm, AlarmState};
 use quorate_services_automation::automation::runs::{self, Run, RunStatus};
@@ -56,8 +56,9 @@ pub(super) fn items(cx: &Context<'_>) -> Vec<Item> {
         .collect()
 }
 
-/// An alarm that only scales a service is in ALARM in normal operation.
+/// Reports an alarm that cannot be evaluated, is firing, or has a failed action.
 fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
+    // Planning an alarm's expressions fails if they exceed their budget.
     if data.metrics.is_some()
         && let Err(why) = cloudwatch::alarms::plan(&data)
     {
@@ -71,6 +72,7 @@ fn alarm(Record { key, data, .. }: Record<Alarm>) -> Option<Item> {
             Condition::problem("Suspended", detail),
         ));
     }
+    // An alarm that only scales a service is in ALARM in normal operation.
     let only_scales = key.id.starts_with("TargetTracking-")
         || !data.alarm_actions.is_empty()
             && data
@@ -124,7 +126,7 @@ fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
                 RunStatus::Pending | RunStatus::Running | RunStatus::Skipped | RunStatus::Replaced
             )
         })?;
-        let (how, ago) = match last.status {
+        let (how, at) = match last.status {
             RunStatus::Failed => ("failed", last.ended_at?),
             RunStatus::TimedOut => ("timed out", last.ended_at?),
             RunStatus::Missed => ("was missed", last.scheduled_at),
@@ -132,7 +134,7 @@ fn failing_schedules(cx: &Context<'_>) -> Vec<Item> {
         };
         let detail = format!(
             "Its last run {how} {} ago: {}",
-            span(cx.now.since_ms(ago)),
+            span(cx.now.since_ms(at)),
             last.reason
         );
         Some(Item::new(
