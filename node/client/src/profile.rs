@@ -33,56 +33,65 @@ pub fn with_profile(
     let set = move |name: &str| variable(name).filter(|value| !value.is_empty());
     let named = set("AWS_PROFILE");
     let name = named.as_deref().unwrap_or("default");
-    let file = |variable, usual| {
-        let path = set(variable)
-            .map(PathBuf::from)
-            .or_else(|| Some(PathBuf::from(set("HOME")?).join(".aws").join(usual)))?;
-        Ini::load_from_file_opt(
-            path,
-            ParseOption {
-                enabled_quote: false,
-                enabled_escape: false,
-                ..ParseOption::default()
-            },
-        )
-        .ok()
-    };
-    let (config, credentials) = (
-        file("AWS_CONFIG_FILE", "config"),
-        file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-    );
-    let in_config = config.as_ref().and_then(|file| {
-        file.section(Some(format!("profile {name}")))
-            .or_else(|| file.section(Some(name)).filter(|_| name == "default"))
-    });
-    let sections: Vec<_> = in_config
-        .into_iter()
-        .chain(
-            credentials
-                .as_ref()
-                .and_then(|file| file.section(Some(name))),
-        )
-        .collect();
-    let values = sections.iter().flat_map(|section| {
-        SETTINGS.iter().filter_map(|(setting, variable)| {
-            Some((*variable, value_of(section, setting)?.to_owned()))
-        })
-    });
-    let mut values: BTreeMap<&str, String> = values.collect();
-    let has_own_keys = CREDENTIALS[..2].iter().any(|name| set(name).is_some());
-    if named.is_some()
-        && !has_own_keys
-        && (!values.contains_key(CREDENTIALS[0])
-            || sections
-                .iter()
-                .any(|section| value_of(section, "role_arn").is_some()))
-    {
+    let config = read_file(&set, "AWS_CONFIG_FILE", "config");
+    let credentials = read_file(&set, "AWS_SHARED_CREDENTIALS_FILE", "credentials");
+    let in_config = config.as_ref().and_then(|file| config_section(file, name));
+    let in_credentials = credentials
+        .as_ref()
+        .and_then(|file| file.section(Some(name)));
+
+    let mut values: BTreeMap<&str, String> = BTreeMap::new();
+    let mut assumes_role = false;
+    // The credentials file comes last, so its settings override those of the config file.
+    for section in [in_config, in_credentials].into_iter().flatten() {
+        for (setting, variable) in SETTINGS {
+            if let Some(value) = value_of(section, setting) {
+                values.insert(variable, value.to_owned());
+            }
+        }
+        assumes_role |= value_of(section, "role_arn").is_some();
+    }
+
+    let [key_id, secret_key, _session_token] = CREDENTIALS;
+    let has_own_keys = set(key_id).is_some() || set(secret_key).is_some();
+    let profile_has_usable_keys = values.contains_key(key_id) && !assumes_role;
+    if has_own_keys {
+        values.retain(|name, _| !CREDENTIALS.contains(name));
+    } else if named.is_some() && !profile_has_usable_keys {
         return Err(ConfigError::Missing(
             "aws_access_key_id, in the profile that AWS_PROFILE names and without role_arn,",
         ));
     }
-    values.retain(|name, _| !(has_own_keys && CREDENTIALS.contains(name)));
     Ok(move |name: &str| set(name).or_else(|| values.get(name).cloned()))
+}
+
+/// Reads the file that `path_variable` names, or else `~/.aws/{default_name}`. Returns `None` if the file cannot be read or parsed.
+fn read_file(
+    variable: &impl Fn(&str) -> Option<String>,
+    path_variable: &str,
+    default_name: &str,
+) -> Option<Ini> {
+    let path = match variable(path_variable) {
+        Some(path) => PathBuf::from(path),
+        None => PathBuf::from(variable("HOME")?)
+            .join(".aws")
+            .join(default_name),
+    };
+    let options = ParseOption {
+        enabled_quote: false,
+        enabled_escape: false,
+        ..ParseOption::default()
+    };
+    Ini::load_from_file_opt(path, options).ok()
+}
+
+/// A profile's section in the config file: `[profile NAME]`. Only the default profile may omit the word `profile`.
+fn config_section<'a>(config: &'a Ini, name: &str) -> Option<&'a Properties> {
+    let section = config.section(Some(format!("profile {name}")));
+    if section.is_none() && name == "default" {
+        return config.section(Some("default"));
+    }
+    section
 }
 
 /// The aws CLI ignores the case of keys, but not of profile names.

@@ -29,10 +29,8 @@ pub struct Build {
 impl Reader {
     /// Returns the image name for the task definition, and records the service's build, if it has one.
     pub(super) fn image(&mut self, name: &str, service: &mut Item) -> Result<String> {
-        let (image, mut item) = (
-            service.take("image").text()?.filter(|it| !it.is_empty()),
-            service.take("build"),
-        );
+        let image = service.take("image").text()?.filter(|it| !it.is_empty());
+        let mut item = service.take("build");
         if item.value.is_null() {
             let image = image.ok_or_else(|| service.error("an image or a build is required"))?;
             self.pull_policy(&image, service);
@@ -64,14 +62,12 @@ impl Reader {
             ..Build::default()
         };
         let dockerfile = build.context.join(&build.dockerfile);
-        if !is_url(&context)
-            && !if build.inline_dockerfile.is_some() {
-                &build.context
-            } else {
-                &dockerfile
-            }
-            .exists()
-        {
+        let required_path = if build.inline_dockerfile.is_some() {
+            &build.context
+        } else {
+            &dockerfile
+        };
+        if !is_url(&context) && !required_path.exists() {
             self.project.notes.differs(
                 &item,
                 "the Dockerfile does not exist, so the image is pulled",
@@ -86,12 +82,16 @@ impl Reader {
                 .map(|it| format!("--platform={it}")),
         );
         self.add_flags(item, &mut build)?;
-        build.is_forced = service.value["pull_policy"] == "build"
-            && !service.take("pull_policy").value.is_null()
-            || build
-                .flags
-                .iter()
-                .any(|it| it == "--no-cache=true" || it == "--pull=true");
+        let policy_forces_build = service.value["pull_policy"] == "build";
+        if policy_forces_build {
+            // Any other policy stays in `service`, so that it is reported as not applied.
+            service.take("pull_policy");
+        }
+        let bypasses_cache = build
+            .flags
+            .iter()
+            .any(|flag| flag == "--no-cache=true" || flag == "--pull=true");
+        build.is_forced = policy_forces_build || bypasses_cache;
         let image = image.unwrap_or_else(|| format!("{}-{name}", self.project.written_name));
         self.add_build(&image, build);
         Ok(image)

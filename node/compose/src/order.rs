@@ -123,11 +123,9 @@ pub(super) fn in_order(
 ) -> Result<Vec<Service>> {
     join(&mut waiting, &relations.joins, notes)?;
     link(&mut waiting, relations)?;
-    let (names, edges) = (
-        BTreeSet::from_iter(waiting.iter().map(|one| one.name.clone())),
-        Vec::from_iter(waiting.iter().flat_map(|one| one.depends_on.clone())),
-    );
-    let mut taken = BTreeSet::new();
+    let names = BTreeSet::from_iter(waiting.iter().map(|one| one.name.clone()));
+    let edges = Vec::from_iter(waiting.iter().flat_map(|one| one.depends_on.clone()));
+    let mut claimed = BTreeSet::new();
     for service in &mut waiting {
         service
             .depends_on
@@ -147,24 +145,10 @@ pub(super) fn in_order(
             .filter(|it| it.name == service.name)
             .map(|it| it.condition)
             .max();
-        if service.is_job()
-            && (!std::mem::take(&mut service.ports).is_empty() || service.replicas != Some(1))
-        {
-            notes.harmless.insert(format!(
-                "services.{}: runs once as one task, without published ports",
-                service.name
-            ));
+        if service.is_job() {
+            unpublish_job(service, notes);
         }
-        let ports = service.ports.iter().flat_map(|port| {
-            port.protocols()
-                .map(|protocol| format!("{protocol} port {}", port.published))
-        });
-        if let Some(twice) = ports
-            .chain([format!("the name {}", service.family.to_lowercase())])
-            .find(|claim| !taken.insert(claim.clone()))
-        {
-            return Err(format!("services.{}: {twice} is used twice", service.name));
-        }
+        claim_ports_and_name(service, &mut claimed)?;
     }
     if waiting.iter().flat_map(|it| &it.ports).count() > 2 * PORTS_MAX {
         return Err(format!(
@@ -172,6 +156,41 @@ pub(super) fn in_order(
             2 * PORTS_MAX
         ));
     }
+    sort_by_dependencies(waiting)
+}
+
+/// Removes a job's published ports. Adds a note if the file asks for ports, or for anything but one replica.
+fn unpublish_job(job: &mut Service, notes: &mut Notes) {
+    let differs_from_file = !job.ports.is_empty() || job.replicas != Some(1);
+    job.ports.clear();
+    if differs_from_file {
+        notes.harmless.insert(format!(
+            "services.{}: runs once as one task, without published ports",
+            job.name
+        ));
+    }
+}
+
+/// Adds the service's published ports and its family name to `claimed`. Fails at the first that is already there.
+fn claim_ports_and_name(service: &Service, claimed: &mut BTreeSet<String>) -> Result<()> {
+    let mut claims = Vec::new();
+    for port in &service.ports {
+        for protocol in port.protocols() {
+            claims.push(format!("{protocol} port {}", port.published));
+        }
+    }
+    claims.push(format!("the name {}", service.family.to_lowercase()));
+    for claim in claims {
+        if claimed.contains(&claim) {
+            return Err(format!("services.{}: {claim} is used twice", service.name));
+        }
+        claimed.insert(claim);
+    }
+    Ok(())
+}
+
+/// Sorts topologically, by repeatedly taking the first service whose dependencies have all been taken.
+fn sort_by_dependencies(mut waiting: Vec<Service>) -> Result<Vec<Service>> {
     let mut ordered: Vec<Service> = Vec::new();
     while !waiting.is_empty() {
         let is_ready = |one: &Service| {

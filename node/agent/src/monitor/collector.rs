@@ -124,13 +124,12 @@ async fn collect(
         Box::new(blocking(monitor, move || Collector::open(&own, &first, source)).await??);
     let (mut engine, mut empty_reads) = (EngineReader::default(), 0_u32);
     loop {
-        let (is_gone, exit) = (
-            container.has_changed().is_err(),
-            container.borrow_and_update().exited_at_ms,
-        );
-        let exit =
-            exit.or_else(|| is_gone.then(|| collector.exited_at_ms.unwrap_or_else(clock::wall_ms)));
-        if exit.is_some() && exit == collector.exited_at_ms && collector.unwritten.is_none() {
+        let is_gone = container.has_changed().is_err();
+        let reported_exit = container.borrow_and_update().exited_at_ms;
+        let exit = collector.exit_to_collect(reported_exit, is_gone);
+        let is_spooled = collector.unwritten.is_none();
+        let is_exit_collected = exit.is_some() && exit == collector.exited_at_ms;
+        if is_exit_collected && is_spooled {
             collector.close_files();
             progress.send_replace(exit);
             if is_gone || container.changed().await.is_err() {
@@ -138,13 +137,17 @@ async fn collect(
             }
             continue;
         }
-        let uses_engine = collector.followers.is_empty() && collector.unwritten.is_none();
+        let has_files = !collector.followers.is_empty();
+        let uses_engine = !has_files && is_spooled;
         let (pieces, exit) = if uses_engine {
             engine
                 .read(monitor, &id, &collector.engine, exit, is_gone)
                 .await
+        } else if has_files {
+            (Vec::new(), exit)
         } else {
-            (Vec::new(), exit.filter(|_| !collector.followers.is_empty()))
+            // The engine's stream may still hold output, so the exit must not be recorded yet.
+            (Vec::new(), None)
         };
         let read;
         (read, collector) =
@@ -155,14 +158,16 @@ async fn collect(
         } else {
             0
         };
-        let pause = match read {
-            _ if collector.unwritten.is_some() => RETRY,
-            _ if exit.is_some() || uses_engine && engine.open.is_some() => continue,
-            _ if uses_engine => RETRY,
-            BLOCK_BYTES.. => continue,
-            BUSY_BYTES.. => BUSY_POLL,
-            _ => POLL,
+        let pause = if collector.unwritten.is_some() {
+            Some(RETRY)
+        } else if exit.is_some() {
+            None
+        } else if uses_engine {
+            engine.pause()
+        } else {
+            pause_after_file_read(read)
         };
+        let Some(pause) = pause else { continue };
         // An exit ends the pause.
         if is_gone {
             sleep(pause).await;
@@ -171,6 +176,17 @@ async fn collect(
         } else {
             let _ = timeout(pause, container.changed()).await;
         }
+    }
+}
+
+/// The pause after a read of `bytes` from the log files; `None` if the files may hold more.
+fn pause_after_file_read(bytes: usize) -> Option<Duration> {
+    if bytes >= BLOCK_BYTES {
+        None
+    } else if bytes >= BUSY_BYTES {
+        Some(BUSY_POLL)
+    } else {
+        Some(POLL)
     }
 }
 
@@ -211,6 +227,11 @@ async fn blocking<T: Send + 'static>(
 }
 
 impl EngineReader {
+    /// The pause before a closed stream is opened again. An open stream needs none, because [`Self::read`] waits for output.
+    fn pause(&self) -> Option<Duration> {
+        self.open.is_none().then_some(RETRY)
+    }
+
     /// Returns the pieces that arrive within one poll interval. Also returns `exit` if all output up to that exit has been read.
     async fn read(
         &mut self,
@@ -316,6 +337,14 @@ impl Collector {
             unwritten: None,
             is_local,
         })
+    }
+
+    /// The exit up to which output is collected. Collection ends only at an exit, so a removed container always counts as exited.
+    fn exit_to_collect(&self, reported_exit: Option<i64>, is_gone: bool) -> Option<i64> {
+        if is_gone && reported_exit.is_none() {
+            return Some(self.exited_at_ms.unwrap_or_else(clock::wall_ms));
+        }
+        reported_exit
     }
 
     fn close_files(&mut self) {

@@ -224,23 +224,31 @@ impl Observed {
             .map(tcp::last_resolved)
             .unwrap_or_default();
         let address = resolved.into_iter().min_by_key(SocketAddr::is_ipv6);
-        let has_moved =
-            std::mem::replace(&mut self.dialed, address).is_some_and(|old| Some(old) != address);
+        let has_moved = self.dialed.is_some() && self.dialed != address;
+        self.dialed = address;
         self.is_dialed = peer.endpoint.is_some();
-        let current = current.map(|it| &it.settings);
+
+        let current = current.map(|state| &state.settings);
+        let endpoint_in_use = current.and_then(|settings| settings.endpoint);
+        // Without an endpoint in the change, WireGuard keeps the endpoint that it has learned.
+        let keeps_learned_endpoint = self.has_handshake && !has_moved;
+        let endpoint = if keeps_learned_endpoint || address == endpoint_in_use {
+            None
+        } else {
+            address
+        };
         let wanted = PeerSettings {
-            endpoint: address.filter(|it| {
-                (has_moved || !self.has_handshake)
-                    && Some(*it) != current.and_then(|it| it.endpoint)
-            }),
+            endpoint,
             keepalive_s: if self.is_dialed { KEEPALIVE_S } else { 0 },
             allowed: peer.allowed.clone(),
         };
-        let is_set = current.is_some_and(|it| {
-            it.keepalive_s == wanted.keepalive_s
-                && BTreeSet::from_iter(&it.allowed) == BTreeSet::from_iter(&wanted.allowed)
-        });
-        (!is_set || wanted.endpoint.is_some()).then_some(wanted)
+        let Some(current) = current else {
+            return Some(wanted);
+        };
+        let needs_change = wanted.endpoint.is_some()
+            || current.keepalive_s != wanted.keepalive_s
+            || BTreeSet::from_iter(&current.allowed) != BTreeSet::from_iter(&wanted.allowed);
+        needs_change.then_some(wanted)
     }
 }
 

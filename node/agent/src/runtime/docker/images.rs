@@ -77,9 +77,12 @@ fn must_pull(behavior: PullBehavior, cached: Cached, has_digest: bool) -> bool {
 }
 
 impl Docker {
+    /// Makes the container's image available on this machine, and reports its digest. If a pull fails, the cached image is used,
+    /// unless the pull behavior is `Always`.
     pub(super) async fn provide(&self, spec: &ContainerSpec) -> Result<Pulled, StartError> {
-        let (image, behavior) = (spec.image.as_str(), self.config.image_pull_behavior);
-        let (before, store) = (self.inspect(image).await?, ImageStore::of(&self.info));
+        let image = spec.image.as_str();
+        let behavior = self.config.image_pull_behavior;
+        let before = self.inspect(image).await?;
         check_authorized(spec, before.as_ref())?;
         let cached = self.cached_as(image, before.as_ref())?;
         let mut pull_ms = None;
@@ -115,21 +118,32 @@ impl Docker {
             self.pulled_images
                 .reserve(id(&found), &spec.tag.key, clock::wall_ms());
         }
-        let known = || digests(&found).filter(|_| self.is_from_registry(image, &found));
-        let own = known()
-            .find(|(name, _)| reference::familiar_name(name) == reference::familiar_name(image));
-        let named = image.split_once('@').map(|(_, digest)| digest);
-        let pinned = named.or(own.filter(|_| spec.pins_digest).map(|(_, digest)| digest));
-        if let Some(digest) = pinned.filter(|_| store == ImageStore::Containerd && own.is_some()) {
+        let registry_digests = if self.is_from_registry(image, &found) {
+            Vec::from_iter(digests(&found))
+        } else {
+            Vec::new()
+        };
+        let repository = reference::familiar_name(image);
+        let named_digest = image.split_once('@').map(|(_, digest)| digest);
+        let repository_digest = registry_digests
+            .iter()
+            .find(|(name, _)| reference::familiar_name(name) == repository)
+            .map(|(_, digest)| *digest);
+        let any_digest = registry_digests.first().map(|(_, digest)| *digest);
+        let digest = named_digest
+            .or(repository_digest)
+            .or(any_digest)
+            .unwrap_or_default();
+
+        let is_of_repository = repository_digest.is_some();
+        let is_pinned = named_digest.is_some() || spec.pins_digest;
+        if is_pinned && is_of_repository && ImageStore::of(&self.info) == ImageStore::Containerd {
             self.keep_digest(id(&found), &reference::with_digest(image, digest), spec)
                 .await;
         }
         Ok(Pulled {
-            digest: named
-                .or(own.or(known().next()).map(|(_, digest)| digest))
-                .unwrap_or_default()
-                .to_owned(),
-            is_of_repository: own.is_some(),
+            digest: digest.to_owned(),
+            is_of_repository,
             pull_ms,
         })
     }
