@@ -58,6 +58,19 @@ fn hosts(rule: &str) -> Option<Vec<String>> {
     all.iter().all(|it| is_host(it)).then_some(all)
 }
 
+/// The host names to which a rule is limited, even if it has other matchers. Empty if the rule may match any host.
+fn limiting_hosts(rule: &str) -> Vec<String> {
+    if let Some(all) = hosts(rule) {
+        return all;
+    }
+    // A `Host` matcher limits the whole rule only if every request must match it.
+    let is_conjunction = !rule.contains("||") && !rule.contains("!(");
+    if !is_conjunction {
+        return Vec::new();
+    }
+    rule.split("&&").find_map(hosts).unwrap_or_default()
+}
+
 fn words(list: &str) -> impl Iterator<Item = &str> {
     list.split(',')
         .map(|it| {
@@ -98,38 +111,40 @@ impl<'a> Router<'a> {
             words(get("middlewares")).map(|it| middlewares.get(it).copied().unwrap_or_default()),
         );
         let entry_points = Vec::from_iter(words(get("entrypoints")));
-        let has_tls = own
+        let has_tls_label = own
             .iter()
-            .any(|(key, value)| key.starts_with("tls") && value != "false")
-            || entry_points.iter().any(|it| TLS_ENTRY_POINTS.contains(it));
+            .any(|(key, value)| key.starts_with("tls") && value != "false");
+        let has_tls = has_tls_label || entry_points.iter().any(|it| TLS_ENTRY_POINTS.contains(it));
+        // A middleware that is unknown or not harmless has an empty kind.
+        let has_restricting_middleware = kinds.contains(&"");
         let is_public =
             |it: &&str| PLAIN_ENTRY_POINTS.contains(it) || TLS_ENTRY_POINTS.contains(it);
         let rule = get("rule");
         let restricts = |key: &&str| match *key {
             "rule" => hosts(rule).is_none(),
-            "middlewares" => kinds.contains(&""),
+            "middlewares" => has_restricting_middleware,
             "entrypoints" => !entry_points.iter().any(is_public),
             "service" => words(get("service")).any(|it| it.contains('@')),
             "tls" | "tls.certresolver" | "priority" => false,
             other => !other.starts_with("tls.domains") && !other.starts_with("observability."),
         };
+        // The rule is checked even if its label is missing, because an empty rule names no host.
         let restriction = own
             .keys()
             .copied()
             .chain(["rule"])
             .find(restricts)
             .map(|key| format!("{prefix}{key}"));
-        let is_conjunction = !rule.contains("||") && !rule.contains("!(");
         Self {
             site,
-            hosts: hosts(rule)
-                .or_else(|| rule.split("&&").find_map(hosts).filter(|_| is_conjunction))
-                .unwrap_or_default(),
+            hosts: limiting_hosts(rule),
             has_tls,
             is_plain_only: !has_tls
                 && !entry_points.is_empty()
                 && entry_points.iter().all(is_public),
-            is_redirect: !has_tls && kinds.contains(&"redirectscheme") && !kinds.contains(&""),
+            is_redirect: !has_tls
+                && kinds.contains(&"redirectscheme")
+                && !has_restricting_middleware,
             restriction,
             prefix,
         }
@@ -137,11 +152,13 @@ impl<'a> Router<'a> {
 
     /// The restriction by which this router may refuse requests that `other` matches.
     fn restriction_of(&self, other: &Self) -> Option<&String> {
-        let overlaps =
-            self.hosts.is_empty() || self.hosts.iter().any(|it| other.hosts.contains(it));
-        self.restriction
-            .as_ref()
-            .filter(|_| overlaps && !(self.is_plain_only && other.has_tls))
+        let shares_host =
+            self.hosts.is_empty() || self.hosts.iter().any(|host| other.hosts.contains(host));
+        let differs_in_scheme = self.is_plain_only && other.has_tls;
+        if !shares_host || differs_in_scheme {
+            return None;
+        }
+        self.restriction.as_ref()
     }
 
     /// Finds a label of the router's Traefik service.
@@ -259,64 +276,69 @@ fn is_enabled(site: &Site) -> bool {
         .is_none_or(|it| matches!(&*it.to_lowercase(), "true" | "t" | "1"))
 }
 
+/// The routers of all enabled sites, except the routers that only redirect to HTTPS.
+fn read_routers(sites: &[Site]) -> Vec<Router<'_>> {
+    let middlewares = middlewares(sites);
+    let mut routers = Vec::new();
+    for site in sites.iter().filter(|site| is_enabled(site)) {
+        let names = BTreeSet::from_iter(
+            site.labels
+                .keys()
+                .filter_map(|key| key.strip_prefix(ROUTERS)?.split('.').next()),
+        );
+        for name in names {
+            let router = Router::read(site, name, &middlewares);
+            if !router.is_redirect {
+                routers.push(router);
+            }
+        }
+    }
+    routers
+}
+
+/// Adds the domains of the sites' routers to the project, and a note for each label that is not applied.
 pub(super) fn add(project: &mut Project, sites: &[Site], options: &Options) -> Result<()> {
     if sites.iter().map(|it| it.labels.len()).sum::<usize>() > LABELS_MAX {
         return Err(format!(
             "a project can have at most {LABELS_MAX} Traefik labels"
         ));
     }
-    let middlewares = middlewares(sites);
     let obstacle = obstacle(&project.services).or_else(|| options.traefik_obstacle.clone());
-    let mut routers = Vec::new();
-    for site in sites.iter().filter(|it| is_enabled(it)) {
-        let names = BTreeSet::from_iter(
-            site.labels
-                .keys()
-                .filter_map(|it| it.strip_prefix(ROUTERS)?.split('.').next()),
-        );
-        routers.extend(
-            names
-                .iter()
-                .map(|name| Router::read(site, name, &middlewares))
-                .filter(|it| !it.is_redirect),
-        );
-    }
-    for site in sites.iter().filter(|it| is_enabled(it)) {
+    let routers = read_routers(sites);
+    for site in sites.iter().filter(|site| is_enabled(site)) {
         let path = format!("services.{}.labels", site.name);
-        let mut left = BTreeSet::from_iter(site.labels.keys().cloned());
+        let mut unapplied = BTreeSet::from_iter(site.labels.keys().cloned());
         let mut problems = Vec::new();
-        for router in routers
-            .iter()
-            .filter(|it| it.site.name == site.name && !it.has_tls_twin(&routers))
-        {
-            if site.is_declared() {
-                let risk = |label| {
-                    format!(
-                        "{path}: x-quorate serves every request, without {label}; remove the label if that is intended"
-                    )
-                };
-                project
-                    .notes
-                    .risks
-                    .extend(router.restriction.as_ref().map(risk));
+        for router in &routers {
+            if router.site.name != site.name || router.has_tls_twin(&routers) {
                 continue;
             }
-            match obstacle.clone().map_or_else(
-                || router.apply(&routers, &mut project.services, options),
-                Err,
-            ) {
-                Ok(applied) => left.retain(|it| !applied.contains(it)),
+            // A service that has x-quorate gets no domains from its routers.
+            if site.is_declared() {
+                if let Some(label) = &router.restriction {
+                    project.notes.risks.insert(format!(
+                        "{path}: x-quorate serves every request, without {label}; remove the label if that is intended"
+                    ));
+                }
+                continue;
+            }
+            let outcome = match &obstacle {
+                Some(why) => Err(why.clone()),
+                None => router.apply(&routers, &mut project.services, options),
+            };
+            match outcome {
+                Ok(applied) => unapplied.retain(|key| !applied.contains(key)),
                 Err(why) => problems.push(format!(
                     "{path}: {}rule is not served, because {why}",
                     router.prefix
                 )),
             }
         }
-        let has = |start: &str| left.iter().any(|it| it.starts_with(start));
-        let is_unserved =
-            problems.is_empty() && left.len() == site.labels.len() && !site.is_declared();
-        if has("traefik.tcp.") || is_unserved && (has("traefik.http.") || has("traefik.frontend."))
-        {
+        let has_unapplied = |start: &str| unapplied.iter().any(|key| key.starts_with(start));
+        let is_silently_unserved =
+            problems.is_empty() && unapplied.len() == site.labels.len() && !site.is_declared();
+        let expects_http = has_unapplied("traefik.http.") || has_unapplied("traefik.frontend.");
+        if has_unapplied("traefik.tcp.") || (is_silently_unserved && expects_http) {
             problems.push(format!("{path}: only HTTP routers with a Host rule are served; publish a port, or add x-quorate"));
         }
         // A service with a published port can be reached without its routers.
@@ -325,10 +347,10 @@ pub(super) fn add(project: &mut Project, sites: &[Site], options: &Options) -> R
         } else {
             project.notes.risks.extend(problems);
         }
-        project
-            .notes
-            .harmless
-            .extend(left.iter().map(|key| format!("{path}.{key}: not applied")));
+        for key in &unapplied {
+            let note = format!("{path}.{key}: not applied");
+            project.notes.harmless.insert(note);
+        }
     }
     Ok(())
 }

@@ -66,31 +66,17 @@ pub(super) fn add_volumes(
     services: &mut BTreeMap<String, Item>,
     of_images: &BTreeMap<String, BTreeSet<String>>,
 ) -> Result<()> {
-    for (name, Item { value: service, .. }) in services.iter_mut() {
-        let taken = targets(service);
-        let of_database = database_directories(service)
+    for (name, service) in services.iter_mut() {
+        add_image_volumes(&mut service.value, of_images.get(&name.replace('.', "-")));
+        for mount in service.value["volumes"]
+            .as_array_mut()
             .into_iter()
             .flatten()
-            .filter(|path| !taken.iter().any(|it| Path::new(it).starts_with(path)));
-        let declared = of_images
-            .get(&name.replace('.', "-"))
-            .into_iter()
-            .flatten()
-            .map(String::as_str)
-            .chain(of_database);
-        for path in BTreeSet::from_iter(declared.map(|it| clean(Path::new(it))))
-            .iter()
-            .filter(|path| path.is_absolute() && taken.iter().all(|it| Path::new(it) != *path))
         {
-            push(
-                &mut service["volumes"],
-                json!({"type": "volume", "target": path, IS_OF_IMAGE: true}),
-            );
-        }
-        for mount in service["volumes"].as_array_mut().into_iter().flatten() {
             mount[OWNER] = name.as_str().into();
         }
     }
+    // The loop removes `volumes_from` from each service, so it looks for that key in a copy.
     let originals = services.clone();
     for service in services.values_mut() {
         for from in service.take("volumes_from").items() {
@@ -98,7 +84,7 @@ pub(super) fn add_volumes(
             let (name, mode) = written.split_once(':').unwrap_or((&written, ""));
             let other = originals
                 .get(name)
-                .filter(|it| it.value["volumes_from"].is_null())
+                .filter(|other| other.value["volumes_from"].is_null())
                 .ok_or_else(|| {
                     from.error("expected an enabled service that has no volumes_from itself")
                 })?;
@@ -106,15 +92,52 @@ pub(super) fn add_volumes(
                 if mode == "ro" {
                     mount["read_only"] = true.into();
                 }
-                if let Some(own) = service.value["volumes"].as_array_mut() {
-                    own.retain(|it| it["target"] != mount["target"] || it[IS_OF_IMAGE] != true);
-                }
-                if !targets(&service.value).contains(&text(&mount, "/target")) {
-                    push(&mut service.value["volumes"], mount);
-                }
+                inherit_mount(&mut service.value, mount);
             }
             push(&mut service.value["links"], name.into());
         }
     }
     Ok(())
+}
+
+/// Adds an anonymous volume for each directory that the image declares, unless the service already mounts something there.
+fn add_image_volumes(service: &mut Value, of_image: Option<&BTreeSet<String>>) {
+    let taken = targets(service);
+    let mut declared = BTreeSet::new();
+    for path in of_image.into_iter().flatten() {
+        declared.insert(clean(Path::new(path)));
+    }
+    for path in database_directories(service).unwrap_or_default() {
+        let has_mount_at_or_below = taken
+            .iter()
+            .any(|target| Path::new(target).starts_with(path));
+        if !has_mount_at_or_below {
+            declared.insert(clean(Path::new(path)));
+        }
+    }
+    for path in &declared {
+        let is_taken = taken
+            .iter()
+            .any(|target| Path::new(target) == path.as_path());
+        if path.is_absolute() && !is_taken {
+            push(
+                &mut service["volumes"],
+                json!({"type": "volume", "target": path, IS_OF_IMAGE: true}),
+            );
+        }
+    }
+}
+
+/// Adds a mount of `volumes_from` to a service. At the same target, the mount replaces a volume that an image declares, and
+/// gives way to any other mount.
+fn inherit_mount(service: &mut Value, mount: Value) {
+    if let Some(mounts) = service["volumes"].as_array_mut() {
+        mounts.retain(|own| {
+            let is_replaced = own["target"] == mount["target"] && own[IS_OF_IMAGE] == true;
+            !is_replaced
+        });
+    }
+    if !targets(service).contains(&text(&mount, "/target")) {
+        push(&mut service["volumes"], mount);
+    }
 }

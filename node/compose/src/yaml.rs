@@ -202,39 +202,46 @@ fn scalar(text: &str) -> Option<Value> {
         "true" | "True" | "TRUE" => Some(true.into()),
         "false" | "False" | "FALSE" => Some(false.into()),
         _ if text.starts_with(|first: char| first.is_ascii_digit() || "+-.".contains(first)) => {
-            let digits = if text.starts_with('.')
-                && text
-                    .split('_')
-                    .any(|part| !part.ends_with(|last: char| last.is_ascii_digit()))
-            {
-                text.to_owned()
-            } else {
-                text.replace('_', "")
-            };
-            integer(&digits.to_lowercase())
-                .or_else(|| fraction(&digits).or_else(|| date(text)).map(Value::from))
+            let digits = without_separators(text);
+            if let Some(number) = integer(&digits.to_lowercase()) {
+                return Some(number);
+            }
+            fraction(&digits).or_else(|| date(text)).map(Value::from)
         }
         _ => None,
     }
 }
 
+/// Removes the underscores of a number. If the text starts with a point, each underscore must follow a digit and the text must
+/// end with a digit. Otherwise the underscores stay, so that the text does not parse as a number.
+fn without_separators(text: &str) -> String {
+    let parts_end_with_digits = text
+        .split('_')
+        .all(|part| part.ends_with(|last: char| last.is_ascii_digit()));
+    if text.starts_with('.') && !parts_end_with_digits {
+        return text.to_owned();
+    }
+    text.replace('_', "")
+}
+
+/// Parses an integer in lower case, with an optional sign. A leading zero without a letter means octal.
 fn integer(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let (digits, radix) = [("0x", 16), ("0o", 8), ("0b", 2)]
-        .into_iter()
-        .find_map(|(prefix, radix)| Some((unsigned.strip_prefix(prefix)?, radix)))
-        .unwrap_or((unsigned, if unsigned.starts_with('0') { 8 } else { 10 }));
-    let number = i128::from(
-        u64::from_str_radix(digits, radix)
-            .ok()
-            .filter(|_| !digits.starts_with('+'))?,
-    );
-    serde_json::Number::from_i128(if text.starts_with('-') {
-        -number
-    } else {
-        number
-    })
-    .map(Value::Number)
+    let (digits, radix) = match unsigned.split_at_checked(2) {
+        Some(("0x", digits)) => (digits, 16),
+        Some(("0o", digits)) => (digits, 8),
+        Some(("0b", digits)) => (digits, 2),
+        _ if unsigned.starts_with('0') => (unsigned, 8),
+        _ => (unsigned, 10),
+    };
+    // `from_str_radix` would accept a plus sign after the sign or the prefix.
+    if digits.starts_with('+') {
+        return None;
+    }
+    let magnitude = i128::from(u64::from_str_radix(digits, radix).ok()?);
+    let is_negative = text.starts_with('-');
+    let number = if is_negative { -magnitude } else { magnitude };
+    serde_json::Number::from_i128(number).map(Value::Number)
 }
 
 fn fraction(text: &str) -> Option<String> {

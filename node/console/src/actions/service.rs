@@ -109,6 +109,21 @@ async fn previous(
         .find(|definition| definition != current || history[0].status == "IN_PROGRESS"))
 }
 
+/// Whether the user may take the step that a rollback needs: to stop a deployment in progress, or else to update the service.
+async fn may_start_rollback(cx: &Context, newest: Option<&Deployment>, may_update: bool) -> bool {
+    let Some(newest) = newest else {
+        return false;
+    };
+    if newest.is_in_progress() {
+        return cx.may(&stop_call(&newest.0.service_deployment_arn)).await;
+    }
+    let is_rolling_back = matches!(
+        &*newest.0.status,
+        "ROLLBACK_REQUESTED" | "ROLLBACK_IN_PROGRESS"
+    );
+    may_update && !is_rolling_back
+}
+
 /// The buttons of the actions that apply now and that the user may take.
 pub(crate) async fn offered(
     cx: &Context,
@@ -119,39 +134,28 @@ pub(crate) async fn offered(
     if service.status != "ACTIVE" {
         return Markup::default();
     }
-    let (name, definition) = (&service.service_name, &service.task_definition);
-    let arn = newest
-        .map(|one| one.0.service_deployment_arn.clone())
-        .unwrap_or_default();
-    let may_update = service.deployment_controller.r#type == "ECS"
-        && cx.may(&deploy_call(cx, name, definition)).await;
-    let may_deploy = may_update
-        && cx
-            .may(&editor::any_revision(
-                short(definition).split(':').next().unwrap_or_default(),
-            ))
-            .await;
+    let name = &service.service_name;
+    let definition = &service.task_definition;
+    let family = short(definition).split(':').next().unwrap_or_default();
+    let has_ecs_controller = service.deployment_controller.r#type == "ECS";
+    let may_update = has_ecs_controller && cx.may(&deploy_call(cx, name, definition)).await;
+    // Deploying an image registers a revision before it updates the service.
+    let may_deploy = may_update && cx.may(&editor::any_revision(family)).await;
     let may_scale =
         service.scheduling_strategy != "DAEMON" && cx.may(&scale_call(cx, name, 1)).await;
-    let may_restart = service.deployment_controller.r#type == "ECS"
-        && service.desired_count > 0
-        && cx.may(&restart_call(cx, name)).await;
-    let may_continue =
-        newest.is_some_and(|one| one.pause().is_some()) && cx.may(&continue_call(&arn, "")).await;
-    let may_roll_back = match newest {
-        Some(one) if one.is_in_progress() => cx.may(&stop_call(&arn)).await,
-        Some(one) => {
-            may_update
-                && !matches!(
-                    &*one.0.status,
-                    "ROLLBACK_REQUESTED" | "ROLLBACK_IN_PROGRESS"
-                )
+    let may_restart =
+        has_ecs_controller && service.desired_count > 0 && cx.may(&restart_call(cx, name)).await;
+    let may_continue = match newest {
+        Some(deployment) if deployment.pause().is_some() => {
+            let arn = &deployment.0.service_deployment_arn;
+            cx.may(&continue_call(arn, "")).await
         }
-        None => false,
-    } && matches!(previous(cx, history, definition).await, Ok(Some(_)));
-    let (may_delete, url) = (cx.may(&delete_call(cx, name)).await, |action| {
-        cx.url(&["services", name, action])
-    });
+        _ => false,
+    };
+    let may_roll_back = may_start_rollback(cx, newest, may_update).await
+        && matches!(previous(cx, history, definition).await, Ok(Some(_)));
+    let may_delete = cx.may(&delete_call(cx, name)).await;
+    let url = |action| cx.url(&["services", name, action]);
     html! {
         (button(may_delete, url("delete"), "Delete"))
         (button(may_scale, url("scale"), "Scale"))

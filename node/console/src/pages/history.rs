@@ -20,6 +20,7 @@ const SPANS: [(&str, &str, f64); 3] = [
     ("24h", "24 h", 86_400.0),
 ];
 const MEMBERS_SHOWN: usize = 6;
+const VALUE_CHARACTERS_MAX: usize = 40;
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let kept: admin::History = cx.send(admin::DescribeHistory::default()).await?;
@@ -72,12 +73,14 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new("history", "History", body).without_updates())
 }
 
-/// The resource's page at the moment before the change.
+/// The resource's page at the moment before the change. The link leads to the overview instead if the resource has no page,
+/// if the change created the resource, or if this page already shows an earlier time.
 fn link_before(cx: &Context, change: &admin::Change) -> String {
-    let page = cx
-        .link_to(&change.resource_arn)
-        .filter(|_| change.change != "CREATED" && cx.at.is_none())
-        .unwrap_or_else(|| crate::ROOT.to_owned());
+    let existed_before = change.change != "CREATED";
+    let page = match cx.link_to(&change.resource_arn) {
+        Some(page) if existed_before && cx.at.is_none() => page,
+        _ => crate::ROOT.to_owned(),
+    };
     let index = change
         .causes
         .last()
@@ -110,38 +113,33 @@ fn by_principal(newest_first: &[admin::ChangeCause]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// A line for each of the first changed members, and then the number of members that are left out.
 fn members(members: &[admin::ChangedMember]) -> String {
-    let value = |value: &Value| {
-        visible(
-            &value.as_str().map_or_else(
-                || value.to_string(),
-                |text| {
-                    if text.starts_with("arn:") {
-                        short(text)
-                    } else {
-                        text
-                    }
-                    .to_owned()
-                },
-            ),
-            40,
-        )
-    };
-    // The deployments repeat what the service's own members say.
+    // Lists and their items are shown only if nothing else changed, because the deployments repeat what the service's own
+    // members say.
     let (own, nested): (Vec<_>, Vec<_>) = members
         .iter()
         .partition(|member| !member.member.contains('[') && !member.to.is_array());
     let shown = if own.is_empty() { nested } else { own };
-    let each = shown.iter().take(MEMBERS_SHOWN).map(|member| {
-        format!(
-            "{}: {} → {}",
-            member.member,
-            value(&member.from),
-            value(&member.to)
-        )
-    });
-    let more = members.len() - shown.len().min(MEMBERS_SHOWN);
-    each.chain((more > 0).then(|| format!("and {more} more")))
-        .collect::<Vec<_>>()
-        .join("\n")
+    let mut lines = Vec::new();
+    for member in shown.iter().take(MEMBERS_SHOWN) {
+        let from = abbreviated(&member.from);
+        let to = abbreviated(&member.to);
+        lines.push(format!("{}: {from} → {to}", member.member));
+    }
+    let left_out = members.len() - lines.len();
+    if left_out > 0 {
+        lines.push(format!("and {left_out} more"));
+    }
+    lines.join("\n")
+}
+
+/// A member's value for a table cell: the last part of an ARN, a string without quotes, or else JSON.
+fn abbreviated(value: &Value) -> String {
+    let text = match value.as_str() {
+        Some(arn) if arn.starts_with("arn:") => short(arn).to_owned(),
+        Some(text) => text.to_owned(),
+        None => value.to_string(),
+    };
+    visible(&text, VALUE_CHARACTERS_MAX)
 }

@@ -4,9 +4,8 @@ use futures::join;
 use maud::{Markup, html};
 use quorate_operations::admin;
 
-use super::health::{self, Health};
 use super::instances::Totals;
-use super::{control_plane, instances, services};
+use super::{control_plane, health, instances, services};
 use crate::api::Result;
 use crate::context::{CLUSTERS_MAX, Context};
 use crate::ui::format::{amount, counted, mebibytes, percent, words};
@@ -15,9 +14,12 @@ use crate::ui::list::{Columns, Kind, List};
 use crate::ui::widgets::{Tone, empty_state, figures, gauge, notice};
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let attention = cx.read(admin::DescribeAttention);
-    let (nodes, items) = join!(control_plane::nodes(cx), attention);
-    let (mut attention, mut clusters, mut unread) = (Vec::new(), Vec::new(), Vec::new());
+    let (nodes, items) = join!(control_plane::nodes(cx), cx.read(admin::DescribeAttention));
+    // Nodes are not part of the history, so a page of an earlier time leaves them out.
+    let nodes = if cx.at.is_none() { nodes.ok() } else { None };
+    let mut attention = Vec::new();
+    let mut clusters = Vec::new();
+    let mut unread = Vec::new();
     let queues = items
         .as_ref()
         .map(|it| it.queues.clone())
@@ -26,21 +28,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         Ok(items) => attention = items.grouped(),
         Err(error) => {
             // Without a quorum nothing can be read, and only the nodes can say why.
-            let health = nodes
-                .as_ref()
-                .ok()
-                .filter(|_| cx.at.is_none())
-                .map(health::control_plane);
-            attention.extend(health.filter(Health::needs_attention).map(|health| {
-                admin::AttentionItem {
-                    severity: "critical".to_owned(),
-                    kind: "node".to_owned(),
-                    cluster: None,
-                    name: "Control plane".to_owned(),
-                    status: health.status,
-                    detail: health.detail,
-                }
-            }));
+            attention.extend(nodes.as_ref().and_then(control_plane_problem));
             unread.push(error.message);
         }
     }
@@ -74,14 +62,30 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         @for message in &unread { (notice(Tone::Warn, message)) }
         @if !attention.is_empty() { (List::new(cx, "Needs attention", items).show( "")) }
         @else if unread.is_empty() { (notice(Tone::Good, "Nothing needs attention.")) }
-                @for queue in &queues { p.hint { (queue.detail) " " a href=[link(cx, queue)] { "Show the oldest task" } } }
+        @for queue in &queues { p.hint { (queue.detail) " " a href=[link(cx, queue)] { "Show the oldest task" } } }
         @if unread.is_empty() || !clusters.is_empty() {
-            (capacity(&clusters, nodes.ok().filter(|_| cx.at.is_none())))
+            (capacity(&clusters, nodes))
             (List::new(cx, "Clusters", sizes).prefix("clusters.").show( empty_state("There is no cluster yet. The first machine that joins creates one:", "quorate token create")))
         }
         @if cx.clusters.len() >= CLUSTERS_MAX { p.hint { "Only the first " (CLUSTERS_MAX) " clusters are shown." } }
     };
     Ok(Page::new("", "Overview", body))
+}
+
+/// A critical item for the control plane, if its nodes need attention.
+fn control_plane_problem(nodes: &admin::NodeList) -> Option<admin::AttentionItem> {
+    let health = health::control_plane(nodes);
+    if !health.needs_attention() {
+        return None;
+    }
+    Some(admin::AttentionItem {
+        severity: "critical".to_owned(),
+        kind: "node".to_owned(),
+        cluster: None,
+        name: "Control plane".to_owned(),
+        status: health.status,
+        detail: health.detail,
+    })
 }
 
 /// The page of an item.
