@@ -196,7 +196,20 @@ fn scale(
         .then(|| Command::Atomic([changes.into_command()].into_iter().chain(update).collect()))
 }
 
-/// `starts` are the times at which the service's running tasks started.
+/// Whether a rollout is in progress, or the service still has several deployments and its primary deployment has not failed.
+fn is_deploying(service: &Service) -> bool {
+    let is_rolling_out = service
+        .deployments
+        .iter()
+        .any(|one| one.set.is_none() && one.rollout == Rollout::InProgress);
+    let has_primary_failed = service
+        .primary()
+        .is_some_and(|primary| primary.rollout == Rollout::Failed);
+    is_rolling_out || (service.deployments.len() > 1 && !has_primary_failed)
+}
+
+/// Moves the desired count into bounds that have changed, or else asks the policies. `starts` are the times at which the service's
+/// running tasks started.
 fn decision(
     state: &State,
     target: &mut ScalableTargetRow,
@@ -205,23 +218,20 @@ fn decision(
     signals: &[(Vec<Samples>, Signal)],
     now: Millis,
 ) -> Option<Decision> {
-    let (desired, (min, max)) = (service.spec.desired_count, target.bounds());
-    let (min, max) = (
-        min.min(tasks_max(state, service)),
-        max.min(tasks_max(state, service)),
-    );
-    let is_deploying = service
-        .deployments
-        .iter()
-        .any(|one| one.set.is_none() && one.rollout == Rollout::InProgress)
-        || service.deployments.len() > 1
-            && service
-                .primary()
-                .is_none_or(|it| it.rollout != Rollout::Failed);
-    if let Some(by) = target
-        .bounds_changed_by
-        .take_if(|_| desired <= max || !is_deploying)
-        .filter(|_| !(min..=max).contains(&desired))
+    let desired = service.spec.desired_count;
+    let (min, max) = target.bounds();
+    let min = min.min(tasks_max(state, service));
+    let max = max.min(tasks_max(state, service));
+    let is_deploying = is_deploying(service);
+    // A service is not scaled in during a deployment, so a maximum below the desired count stays pending until the deployment ends.
+    let is_scale_in_deferred = is_deploying && desired > max;
+    let bounds_changed_by = if is_scale_in_deferred {
+        None
+    } else {
+        target.bounds_changed_by.take()
+    };
+    if let Some(by) = bounds_changed_by
+        && !(min..=max).contains(&desired)
     {
         let desired = desired.clamp(min, max);
         target.memory.observe(desired, now);

@@ -138,14 +138,22 @@ impl Policy {
             limits.min = limits.min.max(group.min()).min(limits.max);
         }
         let follows_tasks = scaled.follows_tasks() && scaled.attached(state).is_some();
-        let provider = scaled
-            .provider
-            .filter(|_| group.is_none_or(|it| follows_tasks && !it.is_deleted()));
-        let settings = scaled
-            .provider
-            .filter(|_| !group.is_some_and(Group::is_deleted))
-            .map(settings)
-            .unwrap_or_default();
+        let is_group_deleted = group.is_some_and(Group::is_deleted);
+        // Managed scaling sizes a provider without an Auto Scaling group, and a group that follows the tasks and is not deleted.
+        let is_sized_by_tasks =
+            scaled.provider.is_some() && (group.is_none() || (follows_tasks && !is_group_deleted));
+        let fixed_size = if is_sized_by_tasks {
+            None
+        } else {
+            group.map(|it| it.desired().clamp(limits.min, limits.max))
+        };
+        let default_warmup_s = if is_sized_by_tasks { 300 } else { 0 };
+        let provider = if is_group_deleted {
+            None
+        } else {
+            scaled.provider
+        };
+        let settings = provider.map(settings).unwrap_or_default();
         let number = |member: &str, default: u64| {
             settings["managedScaling"][member]
                 .as_u64()
@@ -158,9 +166,7 @@ impl Policy {
             group: scaled.name.clone(),
             limits,
             room,
-            fixed_size: group
-                .filter(|_| provider.is_none())
-                .map(|it| it.desired().clamp(limits.min, limits.max)),
+            fixed_size,
             may_create: !group.is_some_and(|it| it.is_suspended("Launch")),
             may_remove: !group.is_some_and(|it| it.is_suspended("Terminate")),
             may_replace: !group.is_some_and(|it| {
@@ -171,11 +177,7 @@ impl Policy {
             target_percent: count("targetCapacity", 100).min(100),
             step_min: count("minimumScalingStepSize", 1),
             step_max: count("maximumScalingStepSize", 10_000),
-            warmup_ms: number(
-                "instanceWarmupPeriod",
-                if provider.is_some() { 300 } else { 0 },
-            )
-            .saturating_mul(1000),
+            warmup_ms: number("instanceWarmupPeriod", default_warmup_s).saturating_mul(1000),
             drains: settings["managedDraining"] != "DISABLED",
             protects: settings["managedTerminationProtection"] == "ENABLED"
                 || group.is_some_and(Group::is_protected),

@@ -239,8 +239,6 @@ fn scale_in(
     policy: &Policy,
     step: &mut FleetChange,
 ) -> usize {
-    let max = policy.limits.max;
-    // Machines beyond the maximum, or in a cluster that the provider has left, are removed even if they are busy.
     let home = pool.is_attached.then(|| step.cluster.clone());
     let strays = machines
         .iter()
@@ -248,22 +246,16 @@ fn scale_in(
             one.data.status == MachineStatus::Running && Some(&one.data.cluster) != home.as_ref()
         })
         .count();
-    let excess = running.saturating_sub(max).max(strays);
-    let spare = pool
-        .usable
-        .saturating_sub(scaling.desired)
-        .max(running.saturating_sub(max));
-    let surplus = if policy.may_remove {
-        spare.max(excess)
-    } else {
-        0
-    };
-    let excess = if policy.fixed_size.is_some() {
-        surplus
-    } else {
-        excess
-    };
-    scaling.surplus_since = (surplus > 0).then(|| scaling.surplus_since.unwrap_or(cx.now));
+    let above_max = running.saturating_sub(policy.limits.max);
+    let above_desired = pool.usable.saturating_sub(scaling.desired);
+    let spare = above_desired.max(above_max);
+    let surplus = spare.max(strays);
+    if surplus == 0 || !policy.may_remove {
+        scaling.surplus_since = None;
+        return 0;
+    }
+
+    let surplus_since = *scaling.surplus_since.get_or_insert(cx.now);
     let is_deleted = pool
         .scaled
         .provider
@@ -278,67 +270,92 @@ fn scale_in(
     } else {
         policy.limits.scale_in_after_ms
     };
-    if scaling
-        .surplus_since
-        .is_none_or(|since| cx.now.since_ms(since) < wait_ms)
-    {
+    if cx.now.since_ms(surplus_since) < wait_ms {
         return 0;
     }
-    remove(
-        cx,
-        machines,
-        home.as_ref(),
-        [
-            surplus.min(policy.step_max),
-            spare,
-            if policy.protects { 0 } else { excess },
-        ],
-        step,
-    )
+
+    let forced = if policy.protects {
+        0
+    } else if policy.fixed_size.is_some() {
+        surplus
+    } else {
+        // Machines beyond the maximum, or in a cluster that the provider has left, are removed even if they are busy.
+        above_max.max(strays)
+    };
+    let limits = RemovalLimits {
+        total: surplus.min(policy.step_max),
+        spare,
+        forced,
+    };
+    remove(cx, machines, home.as_ref(), limits, step)
 }
 
-/// Drains up to `count` machines, and returns how many. Machines outside the `home` cluster come first, and idle machines come
+/// How far a scale-in may go down the sorted list of candidates.
+struct RemovalLimits {
+    /// No machine after this many candidates is drained.
+    total: usize,
+    /// An idle machine in the home cluster is drained if it is among this many candidates.
+    spare: usize,
+    /// This many candidates are drained even if they are busy.
+    forced: usize,
+}
+
+/// A machine's place in the order of a scale-in. The fields are compared from first to last, and the lowest rank is drained first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RemovalRank {
+    is_home: bool,
+    is_busy: bool,
+    live_tasks: usize,
+}
+
+/// Drains machines within `limits`, and returns how many. Machines outside the `home` cluster come first, and idle machines come
 /// before busy machines.
 ///
-/// A busy machine is drained only if it is among the first `forced`. A machine with a sticky volume is never drained. In `home`,
-/// only `spare` machines are drained, and an instance that someone else has drained is kept.
+/// A machine with a sticky volume is never drained. In `home`, an instance that someone else has drained is kept.
 fn remove(
     cx: &Context<'_>,
     machines: &mut [Record<ScaledMachine>],
     home: Option<&ClusterName>,
-    [count, spare, forced]: [usize; 3],
+    limits: RemovalLimits,
     step: &mut FleetChange,
 ) -> usize {
     let mut candidates = Vec::new();
-    for machine in machines
-        .iter_mut()
-        .filter(|one| one.data.status == MachineStatus::Running)
-    {
-        let is_home = Some(&machine.data.cluster) == home;
-        let may_go = |one: &&Instance| {
-            // An agent that is refused for its age cannot stop its tasks.
-            let must_stay = one.has_volume_data() || one.version.is_too_old();
-            !must_stay && (one.status == InstanceStatus::Active || !is_home)
+    for machine in machines {
+        if machine.data.status != MachineStatus::Running {
+            continue;
+        }
+        let Some(instance) = machine.data.instance(cx.state) else {
+            continue;
         };
-        if let Some(instance) = machine.data.instance(cx.state).filter(may_go) {
-            let is_busy = is_busy(cx.state, instance);
-            candidates.extend((!is_busy || forced > 0).then(|| {
-                (
-                    (is_home, is_busy, cx.state.live_task_count(&instance.id)),
-                    machine,
-                )
-            }));
+        // An agent that is refused for its age cannot stop its tasks.
+        if instance.has_volume_data() || instance.version.is_too_old() {
+            continue;
+        }
+        let is_home = Some(&machine.data.cluster) == home;
+        if is_home && instance.status != InstanceStatus::Active {
+            continue;
+        }
+        let rank = RemovalRank {
+            is_home,
+            is_busy: is_busy(cx.state, instance),
+            live_tasks: cx.state.live_task_count(&instance.id),
+        };
+        if rank.is_busy && limits.forced == 0 {
+            continue;
+        }
+        candidates.push((rank, machine));
+    }
+    candidates.sort_by_key(|(rank, _)| *rank);
+    candidates.truncate(limits.total.min(CHANGES_MAX));
+
+    let mut drained = 0;
+    for (place, (rank, machine)) in candidates.into_iter().enumerate() {
+        let is_forced = place < limits.forced;
+        let is_unneeded = !rank.is_home || place < limits.spare;
+        if is_forced || (is_unneeded && !rank.is_busy) {
+            lifecycle::drain(cx, machine, step);
+            drained += 1;
         }
     }
-    candidates.sort_by_key(|(order, _)| *order);
-    let chosen = candidates
-        .into_iter()
-        .take(count.min(CHANGES_MAX))
-        .enumerate()
-        .filter(|(place, ((is_home, is_busy, _), _))| {
-            *place < forced || !is_busy && (!is_home || *place < spare)
-        });
-    chosen
-        .map(|(_, (_, machine))| lifecycle::drain(cx, machine, step))
-        .count()
+    drained
 }

@@ -74,28 +74,41 @@ impl Applier<'_> {
     /// Whether a run-once task finished successfully. A server also exits with 0 when its machine shuts down, so the exit does
     /// not count after a reboot, or if the agent was disconnected in the meantime, unless a project's restart policy says so.
     fn has_completed(&self, service: &Service, task: &Task) -> bool {
-        let (state, since) = (&*self.state, task.created_at);
-        let first = state
+        let state = &*self.state;
+        if !state.follows(ReplayRule::Completion) {
+            return false;
+        }
+
+        let is_interchangeable = task.replica.is_none()
+            && service.spec.scheduling == crate::documents::Scheduling::Replica;
+        let is_of_primary =
+            service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment);
+        if !is_interchangeable || !is_of_primary {
+            return false;
+        }
+
+        let was_interrupted = state.follows(ReplayRule::InterruptedExits)
+            && task.stop_code != Some(StopCode::EssentialContainerExited);
+        let essential = task.containers.iter().filter(|it| it.essential);
+        let has_sole_essential_succeeded = essential.map(|it| it.exit_code).eq([Some(0)]);
+        if was_interrupted || !has_sole_essential_succeeded {
+            return false;
+        }
+
+        let completes_by_policy = state.is_migrated() && state.may_complete(&task.definition);
+        let has_stayed_connected = state.instance(&task.instance).is_some_and(|instance| {
+            instance.is_reporting() && instance.connection_changed_at <= task.created_at
+        });
+        if !completes_by_policy && !has_stayed_connected {
+            return false;
+        }
+
+        let first_container = state
             .definition(&task.definition)
             .and_then(|it| it.features().containers.first());
-        let within_s = first.map_or(0, |it| it.extensions.completes_within);
-        state.follows(ReplayRule::Completion)
-            && task.replica.is_none()
-            && (!state.follows(ReplayRule::InterruptedExits)
-                || task.stop_code == Some(StopCode::EssentialContainerExited))
-            && task
-                .containers
-                .iter()
-                .filter(|it| it.essential)
-                .map(|it| it.exit_code)
-                .eq([Some(0)])
-            && service.spec.scheduling == crate::documents::Scheduling::Replica
-            && service.primary().map(|it| it.id) == task.service.as_ref().map(|it| it.deployment)
-            && (state.is_migrated() && state.may_complete(&task.definition)
-                || state
-                    .instance(&task.instance)
-                    .is_some_and(|it| it.is_reporting() && it.connection_changed_at <= since))
-            && self.now.since_ms(since) / 1000 < within_s.into()
+        let within_s = first_container.map_or(0, |it| it.extensions.completes_within);
+        let age_s = self.now.since_ms(task.created_at) / 1000;
+        age_s < u64::from(within_s)
     }
 
     /// Whether the task comes from a restored backup. The original cluster may have stopped it after the backup.
@@ -124,28 +137,39 @@ impl Applier<'_> {
             return;
         };
         let restarts = &mut deployment.restarts;
-        let (replaced, kept): (Vec<&Task>, Vec<&Task>) = others
+        let (awaiting_replacement, kept): (Vec<&Task>, Vec<&Task>) = others
             .into_iter()
             .partition(|it| self.needs_replacement(it) && !restarts.is_last(it.id));
+        // `take_count` forgets the task, so `is_last` must be read first.
         let was_last = restarts.is_last(task.id);
         let count = restarts.take_count(task.id);
         let is_surplus = kept.len() as u64 + restarts.ended >= desired;
         if has_completed || is_surplus {
             return;
         }
+
+        // The replica gets another task, and keeps its count. A replica's last task is replaced only after a requested stop.
+        let is_replaced_for_free =
+            !uses_restart && (!was_last || self.was_stopped_on_request(task));
+        if is_replaced_for_free {
+            restarts.await_next_task(count);
+            return;
+        }
+        let has_restart_left = count < limit && !was_last;
+        if has_restart_left {
+            restarts.await_next_task(count + 1);
+            return;
+        }
+
+        // The replica gets no further task. If a live task still waits to be replaced, it stays as the replica's last task.
         let essential = task.containers.iter().filter(|it| it.essential);
         let exit = FinalExit {
             task: task.id,
             code: essential.filter_map(|it| it.exit_code).max(),
         };
-        if !uses_restart && (!was_last || self.was_stopped_on_request(task)) {
-            restarts.await_next_task(count);
-        } else if count < limit && !was_last {
-            restarts.await_next_task(count + 1);
-        } else if let Some(original) = replaced.first() {
-            restarts.keep_as_last(original.id, exit);
-        } else {
-            restarts.end_replica(exit);
+        match awaiting_replacement.first() {
+            Some(original) => restarts.keep_as_last(original.id, exit),
+            None => restarts.end_replica(exit),
         }
     }
 

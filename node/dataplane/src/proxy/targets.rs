@@ -15,6 +15,25 @@ use super::{Shared, health};
 /// The maximum number of health verdicts in one report. The rest follow once the cluster has recorded these.
 const VERDICTS_MAX: usize = 200;
 
+/// A health verdict without the details of its failure. A checker reports a verdict again only if its vote changes.
+#[derive(PartialEq, Eq)]
+enum Vote {
+    Healthy,
+    Unhealthy,
+    Abstention,
+}
+
+impl Vote {
+    /// The vote of a verdict with this failure description, which is empty for a healthy target.
+    fn of(description: &str) -> Self {
+        match description {
+            "" => Self::Healthy,
+            health::UNREACHABLE => Self::Abstention,
+            _ => Self::Unhealthy,
+        }
+    }
+}
+
 struct Member {
     group: Arc<Group>,
     backend: Arc<Backend>,
@@ -153,20 +172,22 @@ impl Targets {
                     Arc::clone(backend),
                 ));
             }
-            let verdict = match is_responsible {
-                true => checks.verdict.clone(),
+            if !own.is_checker || verdicts.len() >= VERDICTS_MAX {
+                continue;
+            }
+            let recorded = votes.get(&own.instance_id);
+            let verdict = if is_responsible {
+                checks.verdict.clone()
+            } else {
                 // An earlier vote is withdrawn by abstaining.
-                false => votes
-                    .contains_key(&own.instance_id)
-                    .then(health::abstention),
+                recorded.map(|_| health::abstention())
             };
-            let Some(verdict) = verdict.filter(|_| own.is_checker && verdicts.len() < VERDICTS_MAX)
-            else {
+            let Some(verdict) = verdict else {
                 continue;
             };
-            let kind = |text: &str| (text.is_empty(), text == health::UNREACHABLE);
             let (reason, description) = verdict.err().unwrap_or_default();
-            if votes.get(&own.instance_id).map(|it| kind(it)) != Some(kind(&description)) {
+            let is_recorded = recorded.is_some_and(|vote| Vote::of(vote) == Vote::of(&description));
+            if !is_recorded {
                 verdicts.push(Verdict {
                     is_unreachable: description == health::UNREACHABLE,
                     owner: backend.owner.clone(),

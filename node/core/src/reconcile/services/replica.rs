@@ -172,9 +172,9 @@ pub(super) fn replace(
         healthy,
     );
     let running = || leaving().filter(may_run);
-    let replaced = service_view.staying().filter(|one| one.is_healthy).count() as u64;
-    let kept = service_view.desired.saturating_sub(replaced);
-    let spare = (running().count() as u64).saturating_sub(kept);
+    let healthy_staying = service_view.staying().filter(|one| one.is_healthy).count() as u64;
+    let still_needed = service_view.desired.saturating_sub(healthy_staying);
+    let spare = (running().count() as u64).saturating_sub(still_needed);
     let awaits_pull = awaits_pull(service_view, plan);
     // Only its own instance can replace a daemon's task.
     let is_daemon = service_view.service.spec.scheduling == Scheduling::Daemon;
@@ -185,6 +185,19 @@ pub(super) fn replace(
         order::first(service_view, replaceable, spare),
         healthy,
     );
+    make_room(service_view, plan, running(), short, healthy, &awaits_pull);
+}
+
+/// Stops tasks of `leaving` before they are replaced, to make room for `short` tasks that could not be started. A task stays if it
+/// is in doubt or matches `awaits_pull`.
+fn make_room<'m, 'a: 'm>(
+    service_view: &ServiceView<'a>,
+    plan: &mut Plan,
+    leaving: impl Iterator<Item = &'m Member<'a>>,
+    short: u64,
+    healthy: &mut u64,
+    awaits_pull: &impl Fn(&Member<'_>) -> bool,
+) {
     let Some(starter) = service_view.starter() else {
         return;
     };
@@ -193,26 +206,33 @@ pub(super) fn replace(
     if short > 0 {
         plan.look_at(backoff_end);
     }
-    if backoff_end.is_none() {
-        let freed = service_view.ending_count() + plan.stop.len() as u64;
-        let (doubtful, more): (Vec<_>, Vec<_>) =
-            running().partition(|one| service_view.is_in_doubt(one));
-        if short > 0 && doubtful.iter().any(|one| !one.is_lost()) {
-            plan.look_at(Some(service_view.now.plus_ms(DOUBT_POLL_MS)));
-        }
-        let more = more
-            .into_iter()
-            .filter(|one| !plan.is_stopping(&one.task.id) && !awaits_pull(one));
-        let mut more = order::first(service_view, more, short.saturating_sub(freed));
-        let mut unhealthy_left = unhealthy_allowance(service_view, plan, *healthy);
-        more.retain(|one| {
-            let is_unhealthy = one.role == TaskRole::Unhealthy;
-            let goes = !is_unhealthy || unhealthy_left > 0;
-            unhealthy_left = unhealthy_left.saturating_sub(u64::from(is_unhealthy));
-            goes
-        });
-        stop(service_view, plan, more, healthy);
+    if backoff_end.is_some() {
+        return;
     }
+
+    let already_freed = service_view.ending_count() + plan.stop.len() as u64;
+    let (doubtful, certain): (Vec<_>, Vec<_>) =
+        leaving.partition(|one| service_view.is_in_doubt(one));
+    if short > 0 && doubtful.iter().any(|one| !one.is_lost()) {
+        plan.look_at(Some(service_view.now.plus_ms(DOUBT_POLL_MS)));
+    }
+    let stoppable = certain
+        .into_iter()
+        .filter(|one| !plan.is_stopping(&one.task.id) && !awaits_pull(one));
+    let candidates = order::first(service_view, stoppable, short.saturating_sub(already_freed));
+
+    let mut unhealthy_left = unhealthy_allowance(service_view, plan, *healthy);
+    let mut chosen = Vec::new();
+    for member in candidates {
+        if member.role == TaskRole::Unhealthy {
+            if unhealthy_left == 0 {
+                continue;
+            }
+            unhealthy_left -= 1;
+        }
+        chosen.push(member);
+    }
+    stop(service_view, plan, chosen, healthy);
 }
 
 /// Returns a predicate for the outdated tasks that must not be stopped yet, because their instance lacks the new images.
@@ -316,13 +336,9 @@ pub(super) fn report_if_blocked(
     if leaving > 0 && service_view.leaving().all(is_absent) {
         return report_if_all_absent(service_view, plan);
     }
-    let moves = !plan.start.is_empty() || !plan.stop.is_empty() || service_view.ending_count() > 0;
-    let is_reported = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
-    let may_progress = is_reported || service_view.staying().any(|one| !one.is_healthy);
-    let starter = service_view.starter();
-    let may_start = starter.is_some_and(|one| backoff_end(service_view, one).is_none());
-    let is_going = service_view.current().is_some_and(Deployment::is_draining);
-    if moves || may_progress || !(may_start || is_going) || short + leaving + surplus == 0 {
+    let has_work = short + leaving + surplus > 0;
+    let has_other_cause = plan.wants_room || plan.is_unplaceable || in_doubt.is_some();
+    if !has_work || has_other_cause || !is_stalled(service_view, plan) {
         return;
     }
     let message = if until.is_some() {
@@ -331,6 +347,21 @@ pub(super) fn report_if_blocked(
         messages::blocked(service_view)
     };
     plan.emit_about(service_view, Topic::Blocked, message);
+}
+
+/// Whether no task starts, stops or has yet to become healthy, although the service may start tasks or is draining its deployment.
+fn is_stalled(service_view: &ServiceView<'_>, plan: &Plan) -> bool {
+    let has_task_under_way = !plan.start.is_empty()
+        || !plan.stop.is_empty()
+        || service_view.ending_count() > 0
+        || service_view.staying().any(|one| !one.is_healthy);
+    if has_task_under_way {
+        return false;
+    }
+    let starter = service_view.starter();
+    let may_start = starter.is_some_and(|one| backoff_end(service_view, one).is_none());
+    let is_draining = service_view.current().is_some_and(Deployment::is_draining);
+    may_start || is_draining
 }
 
 /// The event for a service that waits for an unreachable instance, because of a sticky volume or for lack of room.
