@@ -52,11 +52,18 @@ pub(crate) struct Published {
     fetched_at: Instant,
 }
 
+/// One fetch of a provider's configuration and keys.
+struct FetchAttempt {
+    began_at: Instant,
+    /// `None` once the fetch has succeeded.
+    failure: Option<String>,
+}
+
 #[derive(Default)]
 struct Entry {
     published: Mutex<Option<Arc<Published>>>,
-    /// When the last fetch began, and why it failed. Held during a fetch.
-    attempt: tokio::sync::Mutex<Option<(Instant, Option<String>)>>,
+    /// The last fetch. The lock is held during a fetch.
+    attempt: tokio::sync::Mutex<Option<FetchAttempt>>,
 }
 
 #[derive(Default)]
@@ -96,37 +103,46 @@ impl Providers {
         provider: &Record<Provider>,
         suffice: impl Fn(&KeySet) -> bool,
     ) -> Result<Arc<Published>, Exception> {
-        let (entry, asked_at) = (self.entry(provider), Instant::now());
+        let entry = self.entry(provider);
+        let asked_at = Instant::now();
         let latest = || entry.published.lock().clone();
         let cached = |age| latest().filter(|it| it.fetched_at.elapsed() < age && suffice(&it.keys));
         // Only one call at a time waits for a provider that may be down.
         let is_fetching = entry.attempt.try_lock().is_err();
-        if let Some(published) = cached(if is_fetching { STALE } else { FRESH }) {
+        let age_max = if is_fetching { STALE } else { FRESH };
+        if let Some(published) = cached(age_max) {
             return Ok(published);
         }
+        // Every waiting call holds a reference to the entry.
         if Arc::strong_count(&entry) > WAITING_MAX {
             return Err(Exception::throttled());
         }
         let mut attempt = entry.attempt.lock().await;
-        let last_at = attempt.as_ref().map(|it| it.0);
-        if last_at < Some(asked_at) {
-            sleep_until(last_at.map_or(asked_at, |at| at + FETCH_EVERY)).await;
-            let (_, failure) = attempt.insert((
-                Instant::now(),
-                Some("the request was interrupted".to_owned()),
-            ));
-            *failure = Box::pin(fetch(state, provider))
-                .await
-                .map(|it| *entry.published.lock() = Some(Arc::new(it)))
-                .err();
+        let last_began_at = attempt.as_ref().map(|last| last.began_at);
+        // Calls that waited for the lock share the result of any fetch that began after they asked.
+        let needs_fetch = last_began_at.is_none_or(|began_at| began_at < asked_at);
+        if needs_fetch {
+            sleep_until(last_began_at.map_or(asked_at, |began_at| began_at + FETCH_EVERY)).await;
+            // The failure is recorded first, so that it remains if this future is dropped during the fetch.
+            let current = attempt.insert(FetchAttempt {
+                began_at: Instant::now(),
+                failure: Some("the request was interrupted".to_owned()),
+            });
+            match Box::pin(fetch(state, provider)).await {
+                Ok(published) => {
+                    *entry.published.lock() = Some(Arc::new(published));
+                    current.failure = None;
+                }
+                Err(why) => current.failure = Some(why),
+            }
         }
-        let failure = attempt.as_ref().and_then(|it| it.1.as_deref());
-        if failure.is_some() {
+        let failure = attempt.as_ref().and_then(|last| last.failure.as_deref());
+        let usable = if failure.is_some() {
             cached(STALE)
         } else {
             latest()
-        }
-        .ok_or_else(|| unreachable(failure.unwrap_or_default()))
+        };
+        usable.ok_or_else(|| unreachable(failure.unwrap_or_default()))
     }
 
     fn entry(&self, provider: &Record<Provider>) -> Arc<Entry> {

@@ -39,17 +39,39 @@ impl Image {
     /// The risk that a deployed service is stopped for an image that cannot be pulled.
     fn outage(&self, service: &Service, before: &TaskDefinition) -> Option<String> {
         // The draft lacks the volumes that the deployed image declares.
-        let has_own_volume = before
+        let has_image_volume = before
             .volumes
             .iter()
-            .any(|it| it.label(SOURCE_LABEL) == Some(IMAGE_SOURCE));
-        let has_volumes = !service.definition.volumes.is_empty();
-        let stops_first =
-            (service.stops_first && has_volumes || has_own_volume) && !service.is_job();
-        let is_changed = !before.container_definitions.is_empty() && !has_image(before, &self.name);
+            .any(|volume| volume.label(SOURCE_LABEL) == Some(IMAGE_SOURCE));
+        let stops_for_volumes = service.stops_first && !service.definition.volumes.is_empty();
+        let stops_first = (stops_for_volumes || has_image_volume) && !service.is_job();
+        let is_deployed = !before.container_definitions.is_empty();
+        let is_changed = is_deployed && !has_image(before, &self.name);
         (self.has_pull_failed && stops_first && is_changed).then(|| {
             format!("services.{}.image: this machine could not pull {}. The service stops before its instance pulls the image, and is down if that fails too. Check the image's name.", service.name, self.name)
         })
+    }
+}
+
+/// A service whose images are being prepared, and what this run does with the service.
+struct ServiceContext<'a> {
+    service: &'a Service,
+    /// The deployed definition, which is empty for a new service.
+    before: &'a TaskDefinition,
+    is_selected: bool,
+    /// Whether this run leaves the service as it is: the run is a dry run, or the service is not selected.
+    only_looks: bool,
+    /// Whether the service is selected, has at most one replica, and was deployed without regard to its images' volumes.
+    is_unchecked: bool,
+}
+
+impl ServiceContext<'_> {
+    /// Whether to pull an image that this machine cannot read, because the Compose file may rely on what the image declares.
+    fn pulls_to_inspect(&self, image: &str) -> bool {
+        let is_new = self.is_unchecked || !has_image(self.before, image);
+        let needs_volumes = self.service.replicas == Some(1) || self.service.is_stateful();
+        let needs_port = !self.service.domains.is_empty();
+        is_new && (needs_volumes || needs_port) && !self.only_looks
     }
 }
 
@@ -191,37 +213,24 @@ impl Images {
         let only_looks = self.is_dry_run || !is_selected;
         let is_unchecked =
             is_selected && service.is_single() && is_unchecked(before, desired_count);
+        let context = ServiceContext {
+            service,
+            before,
+            is_selected,
+            only_looks,
+            is_unchecked,
+        };
         for container in &service.definition.container_definitions {
             let build = project.builds.get(&container.image);
             if !self.known.contains_key(&container.image) {
-                let name = self
-                    .build(client, &container.image, build, is_selected)
-                    .await?;
-                if is_selected && build.is_none() {
-                    self.pull_if_asked(client, project, &name).await?;
-                }
-                // A new image is pulled for inspection, because the Compose file may rely on what it declares.
-                let is_new = is_unchecked || !has_image(before, &name);
-                let matters = service.replicas == Some(1)
-                    || service.is_stateful()
-                    || !service.domains.is_empty();
-                let (facts, has_pull_failed) = if is_new && matters && !only_looks {
-                    image::inspect_or_pull(client, &name).await?
-                } else {
-                    (image::inspect(client, &name).await?, false)
-                };
-                self.known.insert(
-                    container.image.clone(),
-                    Image {
-                        name,
-                        facts,
-                        has_pull_failed,
-                    },
-                );
+                let loaded =
+                    Box::pin(self.load(client, project, &container.image, &context)).await?;
+                self.known.insert(container.image.clone(), loaded);
             }
             let known = &self.known[&container.image];
-            self.risks
-                .extend(known.outage(service, before).filter(|_| is_selected));
+            if is_selected {
+                self.risks.extend(known.outage(service, before));
+            }
             let Image { name, facts, .. } = known;
             if let Some(id) = known.local_id(before) {
                 self.local_ids
@@ -245,6 +254,33 @@ impl Images {
             add_facts(container.name.clone(), facts, options);
         }
         Ok(())
+    }
+
+    /// Builds or pulls an image as needed, and reads what it declares. `written_name` is the image's name in the Compose file.
+    async fn load(
+        &mut self,
+        client: &Client,
+        project: &Project,
+        written_name: &str,
+        context: &ServiceContext<'_>,
+    ) -> Result<Image> {
+        let sources = project.builds.get(written_name);
+        let name = self
+            .build(client, written_name, sources, context.is_selected)
+            .await?;
+        if context.is_selected && sources.is_none() {
+            self.pull_if_asked(client, project, &name).await?;
+        }
+        let (facts, has_pull_failed) = if context.pulls_to_inspect(&name) {
+            image::inspect_or_pull(client, &name).await?
+        } else {
+            (image::inspect(client, &name).await?, false)
+        };
+        Ok(Image {
+            name,
+            facts,
+            has_pull_failed,
+        })
     }
 
     /// Returns the image's name for the task definition.

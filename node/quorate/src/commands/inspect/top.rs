@@ -99,71 +99,95 @@ fn render(usage: &admin::Usage, by: Option<By>) -> String {
     )
 }
 
-/// Renders one table, sorted by CPU use. Percentages are relative to the tasks' reservations, or to an instance's capacity.
-fn table_by(usage: &admin::Usage, by: By, rows: usize) -> String {
-    let (heads, key): (_, fn(&admin::TaskUsage) -> &String) = match by {
-        By::Service => (["SERVICE", "TASKS"], |task| &task.service_name),
-        By::Task => (["TASK", "SERVICE"], |task| &task.task_id),
-        By::Instance => (["INSTANCE", "HOST"], |task| &task.instance_id),
-    };
-    let instances = usage
-        .instances
-        .iter()
-        .filter(|_| matches!(by, By::Instance));
-    let instances: BTreeMap<_, _> = instances.map(|one| (&one.instance_id, one)).collect();
-    let mut groups: BTreeMap<_, _> = instances.keys().map(|id| (*id, Vec::new())).collect();
-    usage
-        .tasks
-        .iter()
-        .for_each(|task| groups.entry(key(task)).or_default().push(task));
-    let row = |(name, tasks): (&String, Vec<&admin::TaskUsage>)| {
-        let sum =
-            |of: fn(&admin::TaskUsage) -> f64| tasks.iter().fold(0.0, |sum, task| sum + of(task));
-        let (cpu, memory_mib) = (
-            sum(|it| it.cpu_units),
-            sum(|it| it.memory_bytes as f64) / MIB,
-        );
-        let mean = |of| sum(of) / tasks.len() as f64;
-        let (second, cpu_percent, memory_percent) = match instances.get(name) {
-            Some(one) => (
-                one.hostname.clone(),
-                100.0 * cpu / one.registered_cpu as f64,
-                100.0 * memory_mib / one.registered_memory as f64,
-            ),
-            None => (
-                match by {
-                    By::Task => tasks[0].service_name.clone(),
-                    _ => tasks.len().to_string(),
-                },
-                mean(|it| it.cpu_utilization),
-                mean(|it| it.memory_utilization),
-            ),
+/// One row of a table: a service, a task or an instance, with its tasks.
+#[derive(Default)]
+struct UsageRow<'a> {
+    /// Set only in the table of instances. A row without an instance has at least one task.
+    instance: Option<&'a admin::InstanceCapacity>,
+    tasks: Vec<&'a admin::TaskUsage>,
+}
+
+impl UsageRow<'_> {
+    fn sum(&self, value: fn(&admin::TaskUsage) -> f64) -> f64 {
+        // `Iterator::sum` returns -0.0 for an instance without tasks, which would be printed with its sign.
+        self.tasks.iter().fold(0.0, |sum, task| sum + value(task))
+    }
+
+    fn mean(&self, value: fn(&admin::TaskUsage) -> f64) -> f64 {
+        self.sum(value) / self.tasks.len() as f64
+    }
+
+    fn cpu_units(&self) -> f64 {
+        self.sum(|task| task.cpu_units)
+    }
+
+    /// Formats the row. Percentages are relative to an instance's capacity, or else to the tasks' reservations.
+    fn cells(&self, name: &str, by: By) -> Vec<String> {
+        let detail = match (self.instance, by) {
+            (Some(instance), _) => instance.hostname.clone(),
+            (None, By::Task) => self.tasks[0].service_name.clone(),
+            (None, By::Service | By::Instance) => self.tasks.len().to_string(),
         };
-        let [received, sent] = [
-            sum(|it| it.received_bytes_per_second),
-            sum(|it| it.sent_bytes_per_second),
+        let cpu_units = self.cpu_units();
+        let cpu_percent = match self.instance {
+            Some(instance) => 100.0 * cpu_units / instance.registered_cpu as f64,
+            None => self.mean(|task| task.cpu_utilization),
+        };
+        let memory_mib = self.sum(|task| task.memory_bytes as f64) / MIB;
+        let memory_percent = match self.instance {
+            Some(instance) => 100.0 * memory_mib / instance.registered_memory as f64,
+            None => self.mean(|task| task.memory_utilization),
+        };
+        let received_kib = self.sum(|task| task.received_bytes_per_second) / 1024.0;
+        let sent_kib = self.sum(|task| task.sent_bytes_per_second) / 1024.0;
+        vec![
+            name.to_owned(),
+            detail,
+            format!("{:.2}", cpu_units / 1024.0),
+            format!("{cpu_percent:.0}%"),
+            format!("{memory_mib:.1}MiB"),
+            format!("{memory_percent:.0}%"),
+            format!("{received_kib:.1}KiB/s"),
+            format!("{sent_kib:.1}KiB/s"),
         ]
-        .map(|rate| format!("{:.1}KiB/s", rate / 1024.0));
-        (
-            cpu,
-            vec![
-                name.clone(),
-                second,
-                format!("{:.2}", cpu / 1024.0),
-                format!("{cpu_percent:.0}%"),
-                format!("{memory_mib:.1}MiB"),
-                format!("{memory_percent:.0}%"),
-                received,
-                sent,
-            ],
-        )
+    }
+}
+
+/// Groups the tasks into rows, by the name in the first column. The table of instances also lists instances without tasks.
+fn group_tasks(usage: &admin::Usage, by: By) -> BTreeMap<&str, UsageRow<'_>> {
+    let mut rows: BTreeMap<&str, UsageRow<'_>> = BTreeMap::new();
+    if matches!(by, By::Instance) {
+        for instance in &usage.instances {
+            let row = rows.entry(instance.instance_id.as_str()).or_default();
+            row.instance = Some(instance);
+        }
+    }
+    for task in &usage.tasks {
+        let name = match by {
+            By::Service => &task.service_name,
+            By::Task => &task.task_id,
+            By::Instance => &task.instance_id,
+        };
+        rows.entry(name.as_str()).or_default().tasks.push(task);
+    }
+    rows
+}
+
+/// Renders one table, with the highest CPU use first.
+fn table_by(usage: &admin::Usage, by: By, rows_max: usize) -> String {
+    let heads = match by {
+        By::Service => ["SERVICE", "TASKS"],
+        By::Task => ["TASK", "SERVICE"],
+        By::Instance => ["INSTANCE", "HOST"],
     };
-    let mut all: Vec<(f64, Vec<String>)> = groups.into_iter().map(row).collect();
-    all.sort_by(|a, b| b.0.total_cmp(&a.0));
+    let mut rows = Vec::from_iter(group_tasks(usage, by));
+    rows.sort_by(|(_, a), (_, b)| b.cpu_units().total_cmp(&a.cpu_units()));
     table(
         &[
             heads[0], heads[1], "CORES", "CPU%", "MEMORY", "MEMORY%", "RECEIVED", "SENT",
         ],
-        all.into_iter().take(rows).map(|(_, row)| row),
+        rows.into_iter()
+            .take(rows_max)
+            .map(|(name, row)| row.cells(name, by)),
     )
 }

@@ -54,8 +54,11 @@ pub(crate) struct Fetched {
 }
 
 impl Site<'_> {
+    /// Polls until the certificate and a target are ready and the URL answers. `limit` counts from `began`.
     pub(crate) async fn wait(&self, began: Instant, limit: Duration) -> Result<Fetched, Failure> {
-        let (mut ready_at, mut shown, mut failed_before) = (None, String::new(), None);
+        let mut first_failed_fetch: Option<Instant> = None;
+        let mut shown = String::new();
+        let mut failed_before = None;
         sleep(REPORT_DELAY.saturating_sub(began.elapsed())).await;
         loop {
             let route = self.route().await?;
@@ -63,19 +66,21 @@ impl Site<'_> {
                 return Err(Failure::new(Exit::PortTaken, problem)
                     .next("remove the cause, or choose another --port"));
             }
-            let waiting = match certificate_wait(&route, began.elapsed() >= REORDER_LIMIT)?
-                .or(self.target_wait(&route, &mut failed_before).await?)
-            {
-                Some(why) => why,
-                None => match fetch(&route).await {
+            let certificate = certificate_wait(&route, began.elapsed() >= REORDER_LIMIT)?;
+            // The targets are checked even while the certificate is pending, so a failed task ends the wait at once.
+            let target = self.target_wait(&route, &mut failed_before).await?;
+            let waiting = if let Some(why) = certificate.or(target) {
+                why
+            } else {
+                let why = match fetch(&route).await {
                     Ok(fetched) => return Ok(fetched),
-                    Err(why)
-                        if ready_at.get_or_insert_with(Instant::now).elapsed() < READY_LIMIT =>
-                    {
-                        why
-                    }
-                    Err(why) => return Err(unreachable(&route, &why)),
-                },
+                    Err(why) => why,
+                };
+                let failing_since = *first_failed_fetch.get_or_insert_with(Instant::now);
+                if failing_since.elapsed() >= READY_LIMIT {
+                    return Err(unreachable(&route, &why));
+                }
+                why
             };
             if began.elapsed() >= limit {
                 return Err(Failure::new(
@@ -197,27 +202,40 @@ fn unreachable(route: &admin::ServiceRoute, why: &str) -> Failure {
         .next(format!("{advice}; --detach skips this check"))
 }
 
+/// The addresses of `name` on this machine. The list is empty if the lookup fails or times out.
+async fn resolve(name: &str, port: u16) -> Vec<IpAddr> {
+    if name.ends_with(".localhost") {
+        return vec![Ipv4Addr::LOCALHOST.into()];
+    }
+    match timeout(REPORT_DELAY, lookup_host((name.to_owned(), port))).await {
+        Ok(Ok(sockets)) => sockets.map(|socket| socket.ip()).collect(),
+        Ok(Err(_)) | Err(_) => Vec::new(),
+    }
+}
+
+/// Whether a response counts as an error of the load balancer. Any other response counts as the service's, whatever its status.
+fn is_balancer_error(status: u16, body: &[u8]) -> bool {
+    matches!(status, 421 | 502..=504)
+        || body == quorate_resources::elbv2::NOT_EXPOSED.as_bytes()
+        || body == b"403 Forbidden\n"
+}
+
 /// Fetches the URL. The ingress instances are tried before DNS, because the name may still point to where the service ran before.
+///
+/// The first response decides. The address from DNS is tried only if every fetch before it has timed out. If no address
+/// responds, the error describes the first failure.
 async fn fetch(route: &admin::ServiceRoute) -> Result<Fetched, String> {
     let ingress = &route.addresses;
     let name = route.host.replace(['*', '?'], "a");
-    let resolved: Vec<IpAddr> = match name.ends_with(".localhost") {
-        true => vec![Ipv4Addr::LOCALHOST.into()],
-        false => timeout(REPORT_DELAY, lookup_host((name.clone(), route.port)))
-            .await
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|it| it.ip())
-            .collect(),
-    };
-    let (mut why, mut is_refused) = (None, false);
-    for &address in ingress.iter().take(ADDRESSES_MAX).chain(
-        resolved
-            .iter()
-            .find(|it| it.is_ipv4() && !ingress.contains(it)),
-    ) {
-        if is_refused && !ingress.contains(&address) {
+    let resolved = resolve(&name, route.port).await;
+    let from_dns = resolved
+        .iter()
+        .find(|address| address.is_ipv4() && !ingress.contains(address));
+    let mut first_failure = None;
+    let mut is_refused = false;
+    for &address in ingress.iter().take(ADDRESSES_MAX).chain(from_dns) {
+        let is_from_dns = !ingress.contains(&address);
+        if is_from_dns && is_refused {
             break;
         }
         let socket = SocketAddr::new(address, route.port);
@@ -227,20 +245,16 @@ async fn fetch(route: &admin::ServiceRoute) -> Result<Fetched, String> {
         )
         .await
         {
-            Ok(Ok((status, body)))
-                if matches!(status, 421 | 502..=504)
-                    || body == quorate_resources::elbv2::NOT_EXPOSED
-                    || body == "403 Forbidden\n" =>
-            {
-                return Err(format!("{socket} answers {status}"));
-            }
-            Ok(Ok((status, _))) => {
+            Ok(Ok((status, body))) => {
+                if is_balancer_error(status, &body) {
+                    return Err(format!("{socket} answers {status}"));
+                }
+                let resolves = resolved.contains(&address)
+                    || resolved.iter().any(|other| ingress.contains(other));
                 return Ok(Fetched {
                     address,
                     status,
-                    resolves: resolved
-                        .iter()
-                        .any(|it| *it == address || ingress.contains(it)),
+                    resolves,
                 });
             }
             Ok(Err(error)) => {
@@ -249,7 +263,8 @@ async fn fetch(route: &admin::ServiceRoute) -> Result<Fetched, String> {
             }
             Err(_) => format!("{socket} does not answer"),
         };
-        why.get_or_insert(failure);
+        first_failure.get_or_insert(failure);
     }
-    Err(why.unwrap_or_else(|| format!("{name} does not resolve, and no ingress instance is known")))
+    Err(first_failure
+        .unwrap_or_else(|| format!("{name} does not resolve, and no ingress instance is known")))
 }

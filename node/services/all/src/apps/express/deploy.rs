@@ -96,38 +96,40 @@ pub(super) fn run<'a>(
 }
 
 impl Deployer<'_, '_> {
+    /// Returns the definition that the request names, or registers one from the request's members. If the request has neither,
+    /// the service keeps its definition.
     fn definition(&mut self, input: &Input) -> Result<RegisteredDefinition, Exception> {
         let cx = self.steps.cx;
         let before = self
             .service
             .and_then(|it| cx.state.definition(&it.primary()?.definition));
-        let arn = match (
-            self.request.task_definition_arn.given(),
-            input.object().keys().find(|it| definition::is_member(it)),
-            before,
-        ) {
-            (Some(_), Some(member), _) => {
+        let member = input.object().keys().find(|it| definition::is_member(it));
+        let arn = if let Some(arn) = self.request.task_definition_arn.given() {
+            if let Some(member) = member {
                 return Err(Exception::invalid_parameter(format!(
                     "taskDefinitionArn and {member} cannot both be specified."
                 )));
             }
-            (Some(arn), ..) => arn.to_owned(),
-            (_, None, Some(before)) => return Ok(before.clone()),
-            (.., None) if !input.object().contains_key("primaryContainer") => {
+            arn.to_owned()
+        } else {
+            if member.is_none()
+                && let Some(before) = before
+            {
+                return Ok(before.clone());
+            }
+            if before.is_none() && !input.object().contains_key("primaryContainer") {
                 return Err(Exception::invalid_parameter(
                     "primaryContainer or taskDefinitionArn is required.",
                 ));
             }
-            _ => {
-                let mut task = definition::from_request(
-                    self.key,
-                    &cx.arn_scope.region,
-                    before,
-                    input.clone().read()?,
-                );
-                task.family = available_family(cx.state, self.key, &task.family);
-                self.steps.call(&task)?.task_definition.task_definition_arn
-            }
+            let mut task = definition::from_request(
+                self.key,
+                &cx.arn_scope.region,
+                before,
+                input.clone().read()?,
+            );
+            task.family = available_family(cx.state, self.key, &task.family);
+            self.steps.call(&task)?.task_definition.task_definition_arn
         };
         self.row.newest.has_own_definition = self.request.task_definition_arn.given().is_some();
         definitions::usable(
@@ -187,31 +189,31 @@ impl Deployer<'_, '_> {
         &mut self,
         definition: &RegisteredDefinition,
     ) -> Result<(ecs::LoadBalancer, String), Exception> {
-        let proven = self
+        // The health check path of the last completed deployment.
+        let proven_path = self
             .service
-            .and_then(|it| it.completed)
+            .and_then(|service| service.completed)
             .map(|id| self.row.settings_of(id).health_check_path.clone());
-        let (url, port, path) = (
-            self.request.tags.iter().find(|it| it.key == URL_TAG),
-            definition::port(definition)?,
-            &mut self.row.newest.health_check_path,
-        );
-        *path = self
+        let url = self.request.tags.iter().find(|tag| tag.key == URL_TAG);
+        let port = definition::port(definition)?;
+        let path = self
             .request
             .health_check_path
             .given()
-            .or(path.given())
+            .or(self.row.newest.health_check_path.given())
             .unwrap_or("/ping")
             .to_owned();
-        let (is_new, is_sticky) = (
-            proven.is_some_and(|it| it != *path),
-            !definition.spec.sticky_volumes.is_empty(),
-        );
+        self.row.newest.health_check_path.clone_from(&path);
+        let is_new_path = proven_path.is_some_and(|proven| proven != path);
+        let is_sticky = !definition.spec.sticky_volumes.is_empty();
         // Two tasks cannot mount a sticky volume at once. After a rollback the old revision is therefore checked on the new path,
         // and its 404 must count as healthy.
-        let is_lenient = is_new && is_sticky || url.is_some() && path == "/";
+        let changes_path_in_place = is_new_path && is_sticky;
+        // `quorate launch` sets the URL tag, and its default path is "/".
+        let has_launch_default = url.is_some() && path == "/";
+        let is_lenient = changes_path_in_place || has_launch_default;
         let is_awsvpc = definition.spec.network_mode == NetworkMode::Awsvpc;
-        let group = crate::apps::ingress::group_settings(is_awsvpc, port, path, is_lenient);
+        let group = crate::apps::ingress::group_settings(is_awsvpc, port, &path, is_lenient);
         let matcher = group.matcher.clone();
         let [serving, idle] = super::route::ensure(
             &mut self.row.ingress,
@@ -220,29 +222,12 @@ impl Deployer<'_, '_> {
             url.map(|it| &*it.value),
             group,
         )?;
-
-        // ECS requires this role's ARN, but Quorate shifts traffic without assuming the role.
-        let role = self
-            .row
-            .role
-            .given()
-            .map_or_else(|| super::usual_role(self.steps.cx), str::to_owned);
-        let target = ecs::LoadBalancer {
-            target_group_arn: serving.clone(),
-            container_name: definition::CONTAINER.to_owned(),
-            container_port: Some(port.into()),
-            advanced_configuration: ecs::AdvancedConfiguration {
-                alternate_target_group_arn: idle.clone(),
-                production_listener_rule: self.row.ingress.rule.clone(),
-                role_arn: role,
-                ..Default::default()
-            },
-            ..Default::default()
-        };
-        let changed = if is_new && !is_sticky { idle } else { serving };
+        let target = self.load_balancer(&serving, &idle, port);
+        let shifts_traffic = is_new_path && !is_sticky;
+        let changed = if shifts_traffic { idle } else { serving };
         self.steps.write(&api::elbv2::ModifyTargetGroup {
             target_group_arn: changed.clone(),
-            health_check_path: path.clone(),
+            health_check_path: path,
             matcher,
             ..Default::default()
         })?;
@@ -252,6 +237,28 @@ impl Deployer<'_, '_> {
             }
         }
         Ok((target, changed))
+    }
+
+    /// The service's entry in `loadBalancers`. `serving` and `idle` are the ARNs of its two target groups.
+    fn load_balancer(&self, serving: &str, idle: &str, port: u16) -> ecs::LoadBalancer {
+        // ECS requires this role's ARN, but Quorate shifts traffic without assuming the role.
+        let role = self
+            .row
+            .role
+            .given()
+            .map_or_else(|| super::usual_role(self.steps.cx), str::to_owned);
+        ecs::LoadBalancer {
+            target_group_arn: serving.to_owned(),
+            container_name: definition::CONTAINER.to_owned(),
+            container_port: Some(port.into()),
+            advanced_configuration: ecs::AdvancedConfiguration {
+                alternate_target_group_arn: idle.to_owned(),
+                production_listener_rule: self.row.ingress.rule.clone(),
+                role_arn: role,
+                ..Default::default()
+            },
+            ..Default::default()
+        }
     }
 
     fn ensure_log_group(&mut self, definition: &RegisteredDefinition) -> Result<(), Exception> {

@@ -93,7 +93,8 @@ impl Route<'_> {
         }]
     }
 
-    /// Creates or changes the rule, and returns its ARN.
+    /// Creates or changes the host's rule, and returns its ARN. A route without a host name changes the listener's default
+    /// actions instead, and returns an empty ARN.
     fn forward(
         &self,
         steps: &mut Steps<'_>,
@@ -126,25 +127,32 @@ impl Route<'_> {
             )));
         }
         let actions = own.map_or(&listener.data.default_actions, |it| &it.actions);
-        let is_replaced =
+        let rule_arn = own.map(|rule| rule.rule_arn.clone()).unwrap_or_default();
+        if forwards_to(actions, self.group) {
+            return Ok(rule_arn);
+        }
+        let may_replace_group =
             matches!(forwarded(actions), [only] if self.replaces.contains(&only.target_group_arn));
-        let is_fixed = actions
+        let is_fixed_response = actions
             .iter()
-            .all(|it| matches!(it.kind, ActionKind::FixedResponse { .. }));
-        match own {
-            _ if forwards_to(actions, self.group) => {}
-            Some(rule) if is_replaced => steps.write(&api::elbv2::ModifyRule {
-                rule_arn: rule.rule_arn.clone(),
+            .all(|action| matches!(action.kind, ActionKind::FixedResponse { .. }));
+        let is_unused_default = own.is_none() && is_fixed_response;
+        if !may_replace_group && !is_unused_default {
+            return Err(taken());
+        }
+        if own.is_some() {
+            steps.write(&api::elbv2::ModifyRule {
+                rule_arn: rule_arn.clone(),
                 actions: self.actions(),
-            })?,
-            None if is_replaced || is_fixed => steps.write(&api::elbv2::ModifyListener {
+            })?;
+        } else {
+            steps.write(&api::elbv2::ModifyListener {
                 listener_arn: listener.data.listener_arn.clone(),
                 default_actions: self.actions(),
                 ..Default::default()
-            })?,
-            _ => return Err(taken()),
+            })?;
         }
-        Ok(own.map(|it| it.rule_arn.clone()).unwrap_or_default())
+        Ok(rule_arn)
     }
 
     /// Adds the redirect, unless port 80 is not available or already serves the host name.
@@ -245,6 +253,17 @@ fn takes_all(rule: &Rule, host: &str) -> bool {
     })
 }
 
+/// Whether `rule` must come after a new rule for `host`.
+fn must_follow_host_rule(rule: &Rule, host: &str) -> bool {
+    let has_wildcard = hosts(rule)
+        .iter()
+        .any(|pattern| pattern != host && covers(pattern, host));
+    let is_general = hosts(rule).is_empty() || has_wildcard;
+    let may_forward_host = is_general && !forwarded(&rule.actions).is_empty();
+    let leaves_no_later_priority = priority(rule) == PRIORITY_MAX;
+    takes_all(rule, host) || may_forward_host || leaves_no_later_priority
+}
+
 /// Creates a host rule just before the first rule that would take the host's requests, or else after every rule.
 fn create_rule(
     steps: &mut Steps<'_>,
@@ -253,24 +272,23 @@ fn create_rule(
     actions: &[api::elbv2::Action],
 ) -> Result<String, Exception> {
     let rules = rules_of(&steps.state, listener);
-    let comes_later = |rule: &Rule| {
-        let is_general =
-            hosts(rule).is_empty() || hosts(rule).iter().any(|it| it != host && covers(it, host));
-        takes_all(rule, host)
-            || is_general && !forwarded(&rule.actions).is_empty()
-            || priority(rule) == PRIORITY_MAX
-    };
-    let (earlier, later) =
-        rules.split_at(rules.iter().position(comes_later).unwrap_or(rules.len()));
-    let own = earlier.last().map_or(1, |it| priority(it) + 1);
-    let adjacent = later
+    let position = rules
         .iter()
-        .zip(own..)
-        .take_while(|(rule, place)| priority(rule) == *place);
-    let moved = Vec::from_iter(adjacent.map(|(rule, place)| api::elbv2::RulePriorityPair {
-        rule_arn: rule.rule_arn.clone(),
-        priority: Some((place + 1).into()),
-    }));
+        .position(|rule| must_follow_host_rule(rule, host))
+        .unwrap_or(rules.len());
+    let (earlier, later) = rules.split_at(position);
+    let own = earlier.last().map_or(1, |rule| priority(rule) + 1);
+    // To free the priority `own`, the priority numbers of the later rules each grow by one, up to the first gap.
+    let mut moved = Vec::new();
+    for (rule, needed) in later.iter().zip(own..) {
+        if priority(rule) != needed {
+            break;
+        }
+        moved.push(api::elbv2::RulePriorityPair {
+            rule_arn: rule.rule_arn.clone(),
+            priority: Some((needed + 1).into()),
+        });
+    }
     if !moved.is_empty() {
         steps.write(&api::elbv2::SetRulePriorities {
             rule_priorities: moved,
@@ -328,6 +346,17 @@ pub(crate) fn urls_of(state: &State, group_arn: &str) -> Vec<String> {
     ))
 }
 
+/// Whether the balancer has a TLS listener on port 443 with a rule for `host` alone.
+fn has_https_rule(state: &State, balancer: &Balancer, host: &str) -> bool {
+    let Some(listener) = listeners::on_port(state, balancer, HTTPS_PORT) else {
+        return false;
+    };
+    listener.data.protocol.has_tls()
+        && rules_of(state, &listener)
+            .iter()
+            .any(|rule| is_only_for(rule, host))
+}
+
 /// Removes the route from `url` to a group, and what only that route used. The group stays, and the cluster keeps the host name.
 pub(crate) fn remove_route(steps: &mut Steps<'_>, group_arn: &str, url: &str) {
     let Some((address, balancer)) =
@@ -346,13 +375,9 @@ pub(crate) fn remove_route(steps: &mut Steps<'_>, group_arn: &str, url: &str) {
         .iter()
         .find(|it| is_only_for(it, host) && forwards_to(&it.actions, group_arn))
     {
-        let secure = listeners::on_port(&steps.state, &balancer, HTTPS_PORT)
-            .filter(|it| it.data.protocol.has_tls() && address.port == HTTP_PORT);
-        if secure.is_some_and(|it| {
-            rules_of(&steps.state, &it)
-                .iter()
-                .any(|rule| is_only_for(rule, host))
-        }) {
+        let becomes_redirect =
+            address.port == HTTP_PORT && has_https_rule(&steps.state, &balancer, host);
+        if becomes_redirect {
             steps.remove(&api::elbv2::ModifyRule {
                 rule_arn: rule.rule_arn.clone(),
                 actions: redirect(),
