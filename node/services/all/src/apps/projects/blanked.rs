@@ -32,11 +32,14 @@ impl Pass<'_> {
             }
             let path = &[merge::CONTAINERS, container, "environment", name].map(str::to_owned)[..];
             let new = next.and_then(|next| next.variable(name));
-            if !old.is_empty() && (new == Some("") || new.is_none() && lacks_files)
-                || may_be_partial && new.unwrap_or_default().len() < old.len()
-            {
+            let had_value = !old.is_empty();
+            let is_emptied = had_value && new == Some("");
+            let is_removed = had_value && new.is_none();
+            let is_removed_with_file = is_removed && lacks_files;
+            let has_lost_part = may_be_partial && new.unwrap_or_default().len() < old.len();
+            if is_emptied || is_removed_with_file || has_lost_part {
                 risks.push(format!("services.{}: the running service has a value here, which would be blanked. Set the variable, or bring the .env file or the env_file that has it.", merge::name(path)));
-            } else if !old.is_empty() && new.is_none() {
+            } else if is_removed {
                 let other = checkouts::foreign_source(
                     &self.project,
                     self.history,

@@ -127,16 +127,19 @@ fn record_keys(project: &mut Project, specification: &Specification) {
     let mut unassigned = specification.env_file_keys.clone();
     unassigned.retain(|container, _| is_deployed(container));
     for checkout in &mut project.checkouts {
-        checkout.env_file_keys.retain(|container, keys| {
-            if is_deployed(container) {
-                keys.retain(|key| {
-                    unassigned
-                        .get_mut(container)
-                        .is_some_and(|it| it.remove(key))
-                });
+        for (container, keys) in &mut checkout.env_file_keys {
+            if !is_deployed(container) {
+                continue;
             }
-            !keys.is_empty()
-        });
+            let Some(submitted) = unassigned.get_mut(container) else {
+                keys.clear();
+                continue;
+            };
+            // The checkout keeps the keys that are still submitted, so those keys need no new owner.
+            keys.retain(|key| submitted.contains(key));
+            submitted.retain(|key| !keys.contains(key));
+        }
+        checkout.env_file_keys.retain(|_, keys| !keys.is_empty());
     }
     let newest = &mut project.checkouts[0].env_file_keys;
     for (container, keys) in unassigned.into_iter().filter(|it| !it.1.is_empty()) {

@@ -144,34 +144,7 @@ fn shown_progress(
     found: Option<&quorate_core::state::Service>,
     is_listed: bool,
 ) -> Progress {
-    let is_selected = is_listed
-        && project
-            .versions
-            .first()
-            .is_some_and(|it| it.only.is_empty() || it.only.contains(&service.name));
-    let of_version = is_selected.then(|| progress::of(cx, project, service));
-    let mut progress = match (
-        of_version,
-        found.map(|it| progress::of_service(cx, project, it)),
-    ) {
-        (Some(it), now)
-            if project.is_applying()
-                || service.is_job()
-                || it.stage == Stage::Failed
-                    && now.as_ref().is_none_or(|it| it.stage != Stage::Stable) =>
-        {
-            it
-        }
-        (_, Some(now)) => now,
-        _ if project.completed_jobs.contains_key(&service.family) => {
-            Progress::new(Stage::Stable, "")
-        }
-        _ if is_listed && project.work.members.contains_key(&service.name) => Progress::new(
-            Stage::Failed,
-            format!("the service {} was deleted", service.family),
-        ),
-        _ => Progress::new(Stage::Pending, "it is not deployed"),
-    };
+    let mut progress = deployment_progress(cx, project, service, found, is_listed);
     let is_down = project
         .versions
         .first()
@@ -183,6 +156,47 @@ fn shown_progress(
         progress.detail = why;
     }
     progress
+}
+
+/// Chooses between a service's progress in the newest version and the current state of its ECS service, `found`.
+fn deployment_progress(
+    cx: &Context<'_>,
+    project: &Project,
+    service: &Service,
+    found: Option<&quorate_core::state::Service>,
+    is_listed: bool,
+) -> Progress {
+    let is_selected = is_listed
+        && project
+            .versions
+            .first()
+            .is_some_and(|newest| newest.only.is_empty() || newest.only.contains(&service.name));
+    let of_version = is_selected.then(|| progress::of(cx, project, service));
+    let current = found.map(|existing| progress::of_service(cx, project, existing));
+    if let Some(of_version) = of_version {
+        // After the version has ended, its failure is shown only while the service is not stable.
+        let is_stable_now = current
+            .as_ref()
+            .is_some_and(|now| now.stage == Stage::Stable);
+        let is_still_failed = of_version.stage == Stage::Failed && !is_stable_now;
+        if project.is_applying() || service.is_job() || is_still_failed {
+            return of_version;
+        }
+    }
+    if let Some(current) = current {
+        return current;
+    }
+    if project.completed_jobs.contains_key(&service.family) {
+        return Progress::new(Stage::Stable, "");
+    }
+    let was_deployed = is_listed && project.work.members.contains_key(&service.name);
+    if was_deployed {
+        return Progress::new(
+            Stage::Failed,
+            format!("the service {} was deleted", service.family),
+        );
+    }
+    Progress::new(Stage::Pending, "it is not deployed")
 }
 
 /// `is_listed` says whether the newest specification has the service.

@@ -50,6 +50,15 @@ fn kept_label(
         .or_else(|| earlier().next().and_then(label))
 }
 
+/// A container of a specification that is to get the label of an image pin.
+struct ContainerToPin {
+    service_index: usize,
+    container_index: usize,
+    image: String,
+    /// The label that the container can keep from an earlier deployment.
+    kept_label: Option<String>,
+}
+
 /// Gives each container that the version deploys the label of its pin. A rollback keeps the labels that its specification has.
 pub(super) fn label(
     cx: &Context<'_>,
@@ -59,37 +68,44 @@ pub(super) fn label(
     specification: &mut Specification,
 ) {
     let fresh = ImagePin::label(&project.key(), &version.number.to_string());
-    let is_open = |service: &Service, container: &ContainerDefinition| {
-        (version.only.is_empty() || version.only.contains(&service.name))
-            && image_pins::is_movable(container)
-            && (version.restores.is_none() || label_of(container).is_none())
-    };
-    let mut kept = Vec::new();
-    for (at, service) in specification.services.iter().enumerate() {
-        for (place, container) in containers_of(service)
-            .iter()
-            .enumerate()
-            .filter(|it| is_open(service, it.1))
-        {
-            let label = kept_label(cx.state, project, history, &service.family, container);
-            kept.push((at, place, container.image.clone(), label));
+    let mut to_pin = Vec::new();
+    for (service_index, service) in specification.services.iter().enumerate() {
+        let is_deployed = version.only.is_empty() || version.only.contains(&service.name);
+        if !is_deployed {
+            continue;
+        }
+        for (container_index, container) in containers_of(service).iter().enumerate() {
+            let has_restored_label = version.restores.is_some() && label_of(container).is_some();
+            if has_restored_label || !image_pins::is_movable(container) {
+                continue;
+            }
+            to_pin.push(ContainerToPin {
+                service_index,
+                container_index,
+                image: container.image.clone(),
+                kept_label: kept_label(cx.state, project, history, &service.family, container),
+            });
         }
     }
-    for (at, place, image, own) in &kept {
-        let of_other = || {
-            kept.iter()
-                .filter(|it| it.2 == *image)
-                .find_map(|it| it.3.as_ref())
-        };
-        let service = &mut specification.services[*at];
+    for container in &to_pin {
+        let image = &container.image;
+        let kept = container.kept_label.as_ref().or_else(|| {
+            to_pin
+                .iter()
+                .filter(|other| other.image == *image)
+                .find_map(|other| other.kept_label.as_ref())
+        });
+        let service = &mut specification.services[container.service_index];
         let seen = submission.pulls.get(image);
         let is_pulled = seen.is_some() || submission.recreates(&service.name);
-        let label = own
-            .as_ref()
-            .or_else(of_other)
-            .filter(|it| !is_pulled || !image_pins::may_have_moved(cx, it, image, seen));
-        service.definition.container_definitions[*place]
-            .set_label(PIN_LABEL, label.unwrap_or(&fresh));
+        // A pull replaces a pin only if the tag may now name another image.
+        let label = match kept {
+            Some(kept) if is_pulled && image_pins::may_have_moved(cx, kept, image, seen) => &fresh,
+            Some(kept) => kept,
+            None => &fresh,
+        };
+        service.definition.container_definitions[container.container_index]
+            .set_label(PIN_LABEL, label);
     }
 }
 

@@ -302,6 +302,7 @@ impl Pass<'_> {
             .collect()
     }
 
+    /// Adds to the plan each sticky volume that is refilled, is new to the project, or has lost its data.
     pub(super) fn list_new_volumes(&mut self) {
         let new = self.new_volumes();
         for name in volumes_of(self.selected()).into_keys() {
@@ -311,23 +312,35 @@ impl Pass<'_> {
                 .get(&name)
                 .filter(|it| !it.is_empty)
                 .map(|it| &it.path);
-            let known = self.project.volumes.get_mut(&name);
-            let is_lost =
-                known.is_some_and(|it| new.contains(&name) && std::mem::take(&mut it.had_data));
+            let is_new = new.contains(&name);
+            let mut is_lost = false;
+            if let Some(volume) = self.project.volumes.get_mut(&name)
+                && volume.had_data
+                && is_new
+            {
+                // A volume that has lost its data starts again as a new volume.
+                volume.had_data = false;
+                is_lost = true;
+            }
             let is_known = self.project.volumes.contains_key(&name) && !is_lost;
-            let (action, detail) = match (new.contains(&name), path) {
-                (_, Some(path)) if self.project.work.refilled.contains(&name) => (
+            let is_refilled = self.project.work.refilled.contains(&name);
+            let (action, detail) = if is_refilled && let Some(path) = path {
+                (
                     "update",
                     format!("no service has written to it, so it gets the content of {path}"),
-                ),
-                _ if is_known => continue,
-                (true, Some(path)) => ("create", format!("it gets the content of {path}")),
-                (true, None) => (
+                )
+            } else if is_known {
+                continue;
+            } else if !is_new {
+                ("attach", "it already has data".to_owned())
+            } else if let Some(path) = path {
+                ("create", format!("it gets the content of {path}"))
+            } else {
+                (
                     "create",
                     "it starts empty, unless its machine already has a Docker volume of this name"
                         .to_owned(),
-                ),
-                (false, _) => ("attach", "it already has data".to_owned()),
+                )
             };
             self.list(action, "volume", &name).push(detail);
         }

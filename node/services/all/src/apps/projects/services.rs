@@ -330,14 +330,15 @@ impl Pass<'_> {
         let earlier = self.earlier(&service.family);
         let count = body.desired_count.unwrap_or(found.spec.desired_count);
         let stops_first = service.stops_first && count <= 1;
-        let is_reordered = earlier
-            .iter()
-            .any(|it| it.stops_first || service.stops_first)
-            || earlier.is_empty() && *body != ecs::UpdateService::default();
-        if is_reordered
-            && service.replicas.is_some()
-            && stops_first != (found.spec.maximum_percent == 100)
-        {
+        // An order that was set outside the file is kept, unless this version or an earlier version asks for stop-first.
+        // Without an earlier version, the order changes only together with another member.
+        let file_decides_order = if earlier.is_empty() {
+            *body != ecs::UpdateService::default()
+        } else {
+            service.stops_first || earlier.iter().any(|old| old.stops_first)
+        };
+        let stops_first_now = found.spec.maximum_percent == 100;
+        if file_decides_order && service.replicas.is_some() && stops_first != stops_first_now {
             let first = if stops_first {
                 "stop-first"
             } else {
@@ -346,8 +347,13 @@ impl Pass<'_> {
             details.push(format!("update order: {first}"));
             body.deployment_configuration = percentages(service, count);
         }
-        let (grace, now) = (grace_s(service), found.spec.grace_ms / 1000);
-        if grace > now.max(GRACE_S) || grace < now && earlier.iter().any(|it| grace_s(it) == now) {
+        let grace = grace_s(service);
+        let grace_now = found.spec.grace_ms / 1000;
+        // The default never lengthens a grace period, and the file shortens only a period that an earlier version had.
+        let file_lengthens = grace > grace_now.max(GRACE_S);
+        let file_shortens =
+            grace < grace_now && earlier.iter().any(|old| grace_s(old) == grace_now);
+        if file_lengthens || file_shortens {
             details.push(format!(
                 "no health check stops a task in its first {grace} s"
             ));
@@ -429,20 +435,24 @@ impl Pass<'_> {
             ));
             return None;
         }
-        if earlier
-            .iter()
-            .all(|it| it.replicas.map(u64::from) != Some(now))
-            && !earlier.is_empty()
-            && !(now < of_file
-                && found
-                    .primary()
-                    .is_some_and(|it| self.steps.state.may_complete(&it.definition)))
-        {
+        let differs_from_earlier = !earlier.is_empty()
+            && earlier
+                .iter()
+                .all(|old| old.replicas.map(u64::from) != Some(now));
+        if differs_from_earlier && !self.may_have_completed_replicas(found, of_file) {
             self.drift.push(format!(
                 "{name} was scaled to {now} outside the file. It returns to the file's number."
             ));
         }
         Some(of_file)
+    }
+
+    /// Whether the service may have fewer replicas than `of_file` because some replicas have completed their work.
+    fn may_have_completed_replicas(&self, found: &state::Service, of_file: u64) -> bool {
+        found.spec.desired_count < of_file
+            && found
+                .primary()
+                .is_some_and(|primary| self.steps.state.may_complete(&primary.definition))
     }
 
     /// Enables the rollback of failed deployments for each service that now has a deployment to roll back to.
