@@ -144,34 +144,45 @@ pub(super) fn of(target: &Target, event: &Value, rule_arn: &str, rule_name: &str
 
 /// Replaces each `<name>`. Inside a JSON string the value is escaped, so an event's text cannot add members.
 fn fill(mut template: &str, value_of: impl Fn(&str) -> Option<Value>) -> String {
-    let (mut filled, mut is_in_string, mut is_escaped) = (String::new(), false, false);
-    while let Some(next) = template
-        .chars()
-        .next()
-        .filter(|_| filled.len() < INPUT_BYTES_MAX)
-    {
-        let variable = template
-            .strip_prefix('<')
-            .filter(|_| !is_escaped)
-            .and_then(|rest| rest.split_once('>'));
-        if let Some((value, rest)) = variable.and_then(|(name, rest)| Some((value_of(name)?, rest)))
+    let mut filled = String::new();
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    while let Some(next) = template.chars().next() {
+        if filled.len() >= INPUT_BYTES_MAX {
+            break;
+        }
+        if !is_escaped
+            && let Some(after_bracket) = template.strip_prefix('<')
+            && let Some((name, rest)) = after_bracket.split_once('>')
+            && let Some(value) = value_of(name)
         {
-            let quoted = match value {
-                _ if !is_in_string => format!(" {value} "),
-                Value::Null => "\"\"".to_owned(),
-                Value::String(_) => value.to_string(),
-                other => Value::from(other.to_string()).to_string(),
-            };
-            filled += &quoted[1..quoted.len() - 1];
+            if is_in_string {
+                filled += &escaped_text(value);
+            } else {
+                filled += &value.to_string();
+            }
             template = rest;
             continue;
         }
-        is_in_string ^= next == '"' && !is_escaped;
+        if next == '"' && !is_escaped {
+            is_in_string = !is_in_string;
+        }
         is_escaped = next == '\\' && !is_escaped;
         filled.push(next);
         template = &template[next.len_utf8()..];
     }
     filled
+}
+
+/// A value as the content of a JSON string, without the quotes. Null is empty, and any other value but a string is written as JSON.
+fn escaped_text(value: Value) -> String {
+    let text = match value {
+        Value::Null => String::new(),
+        Value::String(text) => text,
+        other => other.to_string(),
+    };
+    let quoted = Value::String(text).to_string();
+    quoted[1..quoted.len() - 1].to_owned()
 }
 
 #[cfg(test)]

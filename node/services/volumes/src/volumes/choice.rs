@@ -31,8 +31,10 @@ pub(super) fn named_backup<'a>(
     }
 }
 
-/// The newest backup that this volume and the other volumes of its task all have. A backup can be partial, because a site can be
-/// lost between its snapshots. A recovery also skips backups that are lost and have no off-site copy.
+/// The backup that a job reads if the request names none: the newest, unless it is partial and the backup before it is whole.
+///
+/// A backup is whole if the other volumes of the task have it too. It can be partial, because a site can be lost between its
+/// snapshots. A recovery also skips backups that are lost and have no off-site copy.
 pub(super) fn default_backup<'a>(
     state: &State,
     (cluster, users): (&ClusterName, &Users<'_>),
@@ -45,25 +47,31 @@ pub(super) fn default_backup<'a>(
             .iter()
             .filter_map(|it| Volume::record(state, cluster, it).ok()),
     );
-    let is_whole = |backup: &&Backup| {
+    let is_whole = |backup: &Backup| {
         others
             .iter()
             .all(|other| other.data.backups.iter().any(|it| it.id == backup.id))
     };
     let has_copies = volume.data.history().any(|it| it.off_site_copy.is_some());
-    let is_lost = |it: &Backup| {
-        it.off_site_copy.is_none()
-            && (is_missing(state, volume, it) || has_copies && is_out_of_reach(state, volume, it))
+    let is_lost = |backup: &Backup| {
+        if backup.off_site_copy.is_some() {
+            return false;
+        }
+        // A failing destination counts as a loss only if another backup has an off-site copy to read instead.
+        is_missing(state, volume, backup) || (has_copies && is_out_of_reach(state, volume, backup))
     };
+    // If every backup is lost, a recovery chooses among all of them.
     let skips_lost = is_recovery && !volume.data.history().all(is_lost);
-    let newest = || {
-        volume
-            .data
-            .history()
-            .rev()
-            .filter(|it| !(skips_lost && is_lost(it)))
-    };
-    newest().take(2).find(is_whole).or_else(|| newest().next())
+    let history = volume.data.history();
+    let mut candidates = history.rev().filter(|it| !(skips_lost && is_lost(it)));
+    let newest = candidates.next()?;
+    if is_whole(newest) {
+        return Some(newest);
+    }
+    match candidates.next() {
+        Some(previous) if is_whole(previous) => Some(previous),
+        _ => Some(newest),
+    }
 }
 
 /// The volumes of the cluster that are part of a backup.

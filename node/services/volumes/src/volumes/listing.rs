@@ -156,6 +156,10 @@ pub fn record(
     }
 }
 
+fn has_backup(volume: &Volume, id: &str) -> bool {
+    volume.backups.iter().any(|backup| backup.id == id)
+}
+
 /// The state of merging one listing into a volume's row.
 struct Merge<'a> {
     me: &'a Restoration,
@@ -171,53 +175,76 @@ impl Merge<'_> {
         self.is_related && self.listed.repository.id.owner == self.me.id
     }
 
+    /// Updates the backups that the row has already: whether their snapshots are present, and whether they have an off-site copy.
     fn check_known(&self, volume: &mut Volume) {
-        let Listed {
-            repository,
-            snapshots,
-            ..
-        } = self.listed;
-        let position = volume.position_of(&repository.id);
-        let is_copy = repository.id.copy_of.is_some() && self.destination == off_site::DESTINATION;
-        volume.backups.retain_mut(|backup| {
-            let is_present = snapshots.contains(&backup.saved.snapshot);
-            if backup.destination == self.destination && backup.repository == position {
-                backup.is_absent =
-                    !is_present && self.before.backups.iter().any(|it| it.id == backup.id);
-                // The repository's owner has expired the backup. But if the repository is empty, an unmounted share is the more likely cause.
-                return !backup.is_absent
-                    || backup.off_site_copy.is_some()
-                    || self.is_own()
-                    || self.is_related && snapshots.is_empty();
-            }
-            if is_copy && is_present {
+        let id = &self.listed.repository.id;
+        let position = volume.position_of(id);
+        let is_copy = id.copy_of.is_some() && self.destination == off_site::DESTINATION;
+        let is_in_repository = |backup: &Backup| {
+            backup.destination == self.destination && backup.repository == position
+        };
+        for backup in &mut volume.backups {
+            let is_present = self.listed.snapshots.contains(&backup.saved.snapshot);
+            if is_in_repository(backup) {
+                // A backup that ended after the listing began may be missing from the listing.
+                backup.is_absent = !is_present && has_backup(self.before, &backup.id);
+            } else if is_copy && is_present {
                 backup.off_site_copy = backup.off_site_copy.max(position);
             } else if is_copy && backup.off_site_copy == position {
                 backup.off_site_copy = None;
             }
-            true
+        }
+        if self.keeps_absent_backups() {
+            return;
+        }
+        volume.backups.retain(|backup| {
+            let is_gone =
+                is_in_repository(backup) && backup.is_absent && backup.off_site_copy.is_none();
+            !is_gone
         });
     }
 
+    /// Whether a backup stays on the list when the repository lacks its snapshot.
+    fn keeps_absent_backups(&self) -> bool {
+        // In a repository of another owner, that owner has expired the backup. But if an ancestor's repository is empty, an
+        // unmounted share is the more likely cause.
+        let may_be_unmounted = self.is_related && self.listed.snapshots.is_empty();
+        self.is_own() || may_be_unmounted
+    }
+
+    /// Whether this cluster decides when the repository's backups expire.
+    fn expires_here(&self) -> bool {
+        let has_taken_over = self.me.taken_over_at.is_some();
+        let is_copy_of_blob_store =
+            self.listed.repository.id.copy_of.as_deref() == Some(BLOB_STORE);
+        self.is_own() || (self.is_related && (has_taken_over || is_copy_of_blob_store))
+    }
+
+    /// Whether the row lists the backup, waits to delete it, or has recently run its job in this repository.
+    fn is_known_to(&self, row: &Volume, found: &Backup) -> bool {
+        let is_of_recent_job = self.is_own() && row.recent_jobs.contains(&found.id);
+        let awaits_deletion = row.forgotten.iter().any(|(_, job)| *job == found.id);
+        is_of_recent_job || awaits_deletion || has_backup(row, &found.id)
+    }
+
+    /// Whether a backup in the listing is neither known nor expired.
+    fn is_new(&self, volume: &Volume, found: &Backup) -> bool {
+        if self.is_known_to(volume, found) || self.is_known_to(self.before, found) {
+            return false;
+        }
+        // A destination that cannot delete still has the snapshots of expired backups.
+        let has_expired = self.expires_here() && found.started_at <= volume.forgotten_through;
+        !has_expired
+    }
+
+    /// Adds the listing's new backups to the row. If the row lacks room for all of them, the newest are added.
     fn add_unknown(&self, volume: &mut Volume) {
         let id = &self.listed.repository.id;
         if self.is_own() && id.copy_of.is_some() {
             return;
         }
-        let expires_here = self.is_own()
-            || self.is_related
-                && (self.me.taken_over_at.is_some() || id.copy_of.as_deref() == Some(BLOB_STORE));
-        let is_new = |found: &&Backup| {
-            let knows = |row: &Volume| {
-                self.is_own() && row.recent_jobs.contains(&found.id)
-                    || row.backups.iter().any(|it| it.id == found.id)
-                    || row.forgotten.iter().any(|it| it.1 == found.id)
-            };
-            !(knows(volume)
-                || knows(self.before)
-                || expires_here && found.started_at <= volume.forgotten_through)
-        };
-        let mut found = Vec::from_iter(self.listed.decoded.iter().filter(is_new));
+        let decoded = self.listed.decoded.iter();
+        let mut found = Vec::from_iter(decoded.filter(|backup| self.is_new(volume, backup)));
         found.sort_by_key(|it| std::cmp::Reverse(it.started_at));
         // A step that was repeated leaves two snapshots.
         found.dedup_by_key(|it| it.id.clone());
@@ -227,7 +254,8 @@ impl Merge<'_> {
             .take(NEWER_MAX)
             .filter(|it| self.is_related && Some(it.started_at) > newest)
             .count();
-        found.truncate(LISTED_MAX.saturating_sub(volume.backups.len()).max(newer));
+        let room = LISTED_MAX.saturating_sub(volume.backups.len());
+        found.truncate(room.max(newer));
         let repository = volume.position_of(id);
         for backup in found {
             let at = volume

@@ -146,34 +146,50 @@ impl OffSite {
 
     /// The time of the operator's request, once a backup of every reachable volume has been attempted.
     fn ready_request(&self, state: &State) -> Option<Millis> {
-        let is_pending = |(holder, row, policy): &(&Instance, Record<Volume>, BackupPolicy)| {
-            let is_backing_up = row.data.job.is_some()
-                && row.data.history().all(|it| {
-                    Some(it.started_at) < self.requested_at || Some(&it.id) == row.data.job.as_ref()
-                });
+        let requested_at = self.requested_at?;
+        for (holder, row, policy) in protected_volumes(state) {
+            if !holder.is_reporting() {
+                continue;
+            }
             let name = row.id().rsplit('/').next().unwrap_or_default();
             let is_postponed = || super::replicas::is_degraded(state, &holder.cluster, name);
-            holder.is_reporting()
-                && (self.wants_backup(&row.data, policy) && !is_postponed() || is_backing_up)
-        };
-        self.requested_at
-            .filter(|_| !protected_volumes(state).iter().any(is_pending))
+            if self.wants_backup(&row.data, &policy) && !is_postponed() {
+                return None;
+            }
+            // A running job delays the request, unless another job has already made a backup since the request.
+            if let Some(job) = &row.data.job {
+                let has_fresh_backup = row
+                    .data
+                    .history()
+                    .any(|backup| backup.started_at >= requested_at && backup.id != *job);
+                if !has_fresh_backup {
+                    return None;
+                }
+            }
+        }
+        Some(requested_at)
     }
 
     /// An attempt is due on schedule, on request, after a restore, soon after a failure, and after each new backup of a volume.
     pub fn is_due(&self, state: &State, now: Millis) -> bool {
-        let Some(last) = self
-            .attempted_at
-            .or(self.requested_at)
-            .filter(|at| *at <= now.plus_ms(RETRY_MS))
-        else {
+        let Some(last) = self.attempted_at.or(self.requested_at) else {
             return true;
         };
-        next_time(&self.schedule, last).is_some_and(|due| due <= now)
-            || self.failure.is_some() && now.since_ms(last) > RETRY_MS
-            || self.ready_request(state).is_some()
-            || (last..now).contains(&identity(state).at)
-            || self.requested_at.is_none() && self.attempted_backups != backups_digest(state)
+        let is_in_future = last > now.plus_ms(RETRY_MS);
+        if is_in_future {
+            return true;
+        }
+        let is_scheduled = next_time(&self.schedule, last).is_some_and(|due| due <= now);
+        let is_retry_due = self.failure.is_some() && now.since_ms(last) > RETRY_MS;
+        if is_scheduled || is_retry_due || self.ready_request(state).is_some() {
+            return true;
+        }
+        let was_restored_since = (last..now).contains(&identity(state).at);
+        if was_restored_since {
+            return true;
+        }
+        // While a request waits for the backups of all volumes, a single new backup starts no attempt.
+        self.requested_at.is_none() && self.attempted_backups != backups_digest(state)
     }
 
     pub fn condition(&self, state: &State, now: Millis) -> Option<Condition> {

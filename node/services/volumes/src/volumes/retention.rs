@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_core::restoration::Restoration;
 use quorate_core::{Millis, State};
 use quorate_services_base::records::Record;
 
@@ -25,23 +26,25 @@ fn is_suddenly_empty(before: u64, now: u64) -> bool {
 }
 
 impl Volume {
-    /// Keeps the present backups for the grace period.
+    /// Whether a backup's grace period still applies. It does not end while a warning is unacknowledged.
+    fn is_in_grace(&self, backup: &Backup, now: Millis) -> bool {
+        backup
+            .kept_until
+            .is_some_and(|until| until > now || self.warning.is_some())
+    }
+
+    /// Keeps the present backups for the grace period. A grace period that is still running is not extended.
     fn protect_backups(&mut self, now: Millis) {
-        if self
+        let protected_count = self
             .backups
             .iter()
-            .filter(|it| {
-                it.kept_until
-                    .is_some_and(|until| until > now || self.warning.is_some())
-            })
-            .count()
-            < PROTECTED_MAX
-        {
-            for backup in self
-                .backups
-                .iter_mut()
-                .filter(|it| it.kept_until <= Some(now))
-            {
+            .filter(|backup| self.is_in_grace(backup, now))
+            .count();
+        if protected_count >= PROTECTED_MAX {
+            return;
+        }
+        for backup in &mut self.backups {
+            if backup.kept_until.is_none_or(|until| until <= now) {
                 backup.kept_until = Some(now.plus_ms(GRACE_MS));
                 backup.is_expired = false;
             }
@@ -195,57 +198,80 @@ pub fn record_backup(state: &State, id: &str, job: &Job, rows: &mut [Record<Volu
 /// A backup of several volumes expires in all of them or in none.
 fn expire(state: &State, policy: &BackupPolicy, rows: &mut [Record<Volume>], now: Millis) {
     let me = identity(state);
-    let all = || {
-        rows.iter()
-            .flat_map(|row| row.data.backups.iter().map(move |it| (row, it)))
-    };
-    let unusable = BTreeSet::from_iter(
-        all()
-            .filter(|(row, it)| it.damage.is_some() || is_missing(state, row, it))
-            .map(|(_, it)| it.id.clone()),
-    );
-    let is_protected = |row: &Volume, it: &Backup| {
-        it.is_pinned
-            || it
-                .kept_until
-                .is_some_and(|until| until > now || row.warning.is_some())
-    };
-    let mut kept = BTreeSet::from_iter(
-        all()
-            .filter(|(row, it)| is_protected(&row.data, it))
-            .map(|(_, it)| it.id.clone()),
-    );
-    let is_copy = |row: &Volume, it: &Backup| row.repository_at(it.repository).copy_of.is_some();
-    let candidates = |row: &Volume| {
-        let is_candidate = |it: &&Backup| {
-            (it.destination == policy.destination || is_copy(row, it))
-                && row.check_deletion(&me, it).is_ok()
-        };
-        Vec::from_iter(row.backups.iter().filter(is_candidate).cloned())
-    };
-    for row in &*rows {
-        let backups = candidates(&row.data);
-        let expired = policy.expired(&backups, |it| unusable.contains(&it.id));
-        kept.extend(
-            backups
-                .into_iter()
-                .map(|it| it.id)
-                .filter(|id| !expired.contains(id)),
-        );
-    }
+    let kept = kept_backups(state, &me, policy, rows, now);
     for Record { data: row, .. } in rows {
-        row.backups.iter_mut().for_each(|it| it.is_expired = false);
-        for backup in candidates(row).iter().filter(|it| !kept.contains(&it.id)) {
-            if row.repository_at(backup.repository) == row.own_repository(&me, &backup.destination)
-            {
-                row.forget(&backup.destination, &backup.id);
-            } else if is_copy(row, backup) || backup.is_absent {
-                row.unlist(&backup.id);
-            } else {
-                row.backups
-                    .iter_mut()
-                    .filter(|it| it.id == backup.id)
-                    .for_each(|it| it.is_expired = true);
+        for backup in &mut row.backups {
+            backup.is_expired = false;
+        }
+        for backup in expiry_candidates(row, &me, policy) {
+            if !kept.contains(&backup.id) {
+                expire_backup(row, &me, &backup);
+            }
+        }
+    }
+}
+
+/// The ids of the backups that at least one volume keeps: by a pin, for a grace period, or under the policy.
+fn kept_backups(
+    state: &State,
+    me: &Restoration,
+    policy: &BackupPolicy,
+    rows: &[Record<Volume>],
+    now: Millis,
+) -> BTreeSet<String> {
+    let mut unusable = BTreeSet::<String>::new();
+    let mut kept = BTreeSet::new();
+    for row in rows {
+        for backup in &row.data.backups {
+            if backup.damage.is_some() || is_missing(state, row, backup) {
+                unusable.insert(backup.id.clone());
+            }
+            if backup.is_pinned || row.data.is_in_grace(backup, now) {
+                kept.insert(backup.id.clone());
+            }
+        }
+    }
+    for row in rows {
+        let candidates = expiry_candidates(&row.data, me, policy);
+        let expired = policy.expired(&candidates, |backup| unusable.contains(&backup.id));
+        for backup in candidates {
+            if !expired.contains(&backup.id) {
+                kept.insert(backup.id);
+            }
+        }
+    }
+    kept
+}
+
+/// The backups to which the policy applies: those at its destination or in an off-site copy, if this cluster may delete them.
+fn expiry_candidates(volume: &Volume, me: &Restoration, policy: &BackupPolicy) -> Vec<Backup> {
+    let mut candidates = Vec::new();
+    for backup in &volume.backups {
+        let is_covered = backup.destination == policy.destination || is_in_copy(volume, backup);
+        if is_covered && volume.check_deletion(me, backup).is_ok() {
+            candidates.push(backup.clone());
+        }
+    }
+    candidates
+}
+
+/// Whether the backup's repository is the off-site copy of another repository.
+fn is_in_copy(volume: &Volume, backup: &Backup) -> bool {
+    volume.repository_at(backup.repository).copy_of.is_some()
+}
+
+/// Expires one backup. Its repository determines what happens to its snapshot.
+fn expire_backup(volume: &mut Volume, me: &Restoration, backup: &Backup) {
+    let repository = volume.repository_at(backup.repository);
+    if repository == volume.own_repository(me, &backup.destination) {
+        volume.forget(&backup.destination, &backup.id);
+    } else if is_in_copy(volume, backup) || backup.is_absent {
+        volume.unlist(&backup.id);
+    } else {
+        // The backup is in an ancestor's repository. It stays on the list until a separate job deletes it.
+        for listed in &mut volume.backups {
+            if listed.id == backup.id {
+                listed.is_expired = true;
             }
         }
     }

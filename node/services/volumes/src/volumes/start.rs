@@ -120,17 +120,12 @@ fn combine(
     let mut with_commands = volumes
         .iter()
         .filter(|it| it.policy.before.is_some() || it.policy.after.is_some());
-    let (owner, consistency) = (
-        with_commands.next().unwrap_or(&volumes[0]),
-        volumes
-            .iter()
-            .map(|it| it.policy.consistency)
-            .max()
-            .unwrap_or_default(),
-    );
-    if with_commands.any(|other| commands(other) != commands(owner))
-        || consistency == Consistency::Stop && owner.policy.after.is_some()
-    {
+    let owner = with_commands.next().unwrap_or(&volumes[0]);
+    let consistencies = volumes.iter().map(|it| it.policy.consistency);
+    let consistency = consistencies.max().unwrap_or_default();
+    let commands_differ = with_commands.any(|other| commands(other) != commands(owner));
+    let has_after_with_stop = consistency == Consistency::Stop && owner.policy.after.is_some();
+    if commands_differ || has_after_with_stop {
         return Err(refused(format!(
             "{} is backed up with other volumes, whose commands or consistency conflict with its commands",
             owner.name
@@ -139,22 +134,17 @@ fn combine(
     let writer = state
         .volume_holder(cluster, &owner.name)
         .and_then(|holder| state.volume_writer(holder, &owner.name));
-    let (task, commands) = (
-        writer.filter(|it| it.started_at.is_some()).map(|it| it.id),
-        commands(owner),
-    );
+    let task = writer.filter(|it| it.started_at.is_some()).map(|it| it.id);
+    // The commands run in the task, so a backup without a running task has no commands.
+    let [before, after, container] = match task {
+        Some(_) => commands(owner),
+        None => [None, None, None],
+    };
     let policy = &mut volumes[0].policy;
-    (
-        [policy.before, policy.after, policy.container],
-        policy.consistency,
-    ) = (
-        if task.is_some() {
-            commands
-        } else {
-            Default::default()
-        },
-        consistency,
-    );
+    policy.before = before;
+    policy.after = after;
+    policy.container = container;
+    policy.consistency = consistency;
     Ok(task)
 }
 
@@ -275,25 +265,26 @@ impl JobOrder {
 
     /// Adds the volumes that must be handled together with the first volume.
     fn add_companions(&mut self, state: &State, (cluster, users): (&ClusterName, &Users<'_>)) {
+        if self.is_alone || self.new_name.is_some() || self.kind == JobKind::Verify {
+            return;
+        }
         let holder = |name: &str| state.volume_holder(cluster, name).map(|it| it.id);
         let own = holder(&self.names[0]);
-        let of_backup =
-            || choice::volumes_of(state, cluster, self.backup.as_deref().unwrap_or_default());
-        let mut others = match self.kind {
-            _ if self.is_alone || self.new_name.is_some() => Vec::new(),
-            JobKind::Verify => Vec::new(),
-            JobKind::Delete => of_backup(),
-            _ if own.is_none() => of_backup(),
-            _ => users.group(&self.names[0]),
+        let is_deletion = self.kind == JobKind::Delete;
+        let mut others = if is_deletion || own.is_none() {
+            choice::volumes_of(state, cluster, self.backup.as_deref().unwrap_or_default())
+        } else {
+            users.group(&self.names[0])
         };
-        others.retain(|name| {
-            !self.names.contains(name) && (self.kind == JobKind::Delete || holder(name) == own)
-        });
+        others.retain(|name| !self.names.contains(name));
+        if !is_deletion {
+            others.retain(|name| holder(name) == own);
+        }
         // A colocation volume only keeps services on one instance. It is empty, so an in-place restore skips it.
-        let stays = self.kind == JobKind::Restore && self.target.is_none_or(|it| Some(it) == own);
-        others.retain(|name| {
-            !(stays && name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX))
-        });
+        let stays = self.target.is_none() || self.target == own;
+        if self.kind == JobKind::Restore && stays {
+            others.retain(|name| !name.ends_with(quorate_resources::extensions::COLOCATION_SUFFIX));
+        }
         self.names.extend(others);
     }
 
@@ -428,6 +419,50 @@ impl JobOrder {
         Ok(())
     }
 
+    /// The requested target, or else the instance other than `holder` that can take the volumes and has the fewest sticky volumes.
+    /// The number of tasks breaks a tie.
+    fn choose_target(
+        &self,
+        state: &State,
+        (cluster, users): (&ClusterName, &Users<'_>),
+        volumes: &[JobVolume],
+        holder: Option<&Instance>,
+    ) -> Result<InstanceId, String> {
+        if let Some(target) = self.target {
+            return Ok(target);
+        }
+        let check = |instance: &Instance| -> Result<(), String> {
+            check_agent(state, instance)?;
+            for volume in volumes {
+                users.check_fit(&volume.copy_name, instance)?;
+            }
+            Ok(())
+        };
+        let mut candidates = Vec::from_iter(state.instances_in(cluster).filter(|one| {
+            holder.is_none_or(|it| it.id != one.id) && !self.excluded.contains(&one.id)
+        }));
+        candidates.sort_by_key(|one| {
+            (
+                !one.is_reporting(),
+                one.sticky_volumes.len(),
+                state.live_task_count(&one.id),
+            )
+        });
+        // The error gives the reason of the best candidate only.
+        let mut example = String::new();
+        for candidate in candidates {
+            match check(candidate) {
+                Ok(()) => return Ok(candidate.id),
+                Err(why) if example.is_empty() => example = format!("; {why}"),
+                Err(_) => {}
+            }
+        }
+        let name = &volumes[0].copy_name;
+        Err(format!(
+            "no other container instance can take {name}{example}"
+        ))
+    }
+
     /// Chooses the job's worker and target instances.
     fn instances(
         &self,
@@ -437,37 +472,7 @@ impl JobOrder {
     ) -> Result<(InstanceId, Option<InstanceId>), String> {
         let name = &volumes[0].copy_name;
         let holder = state.volume_holder(cluster, name);
-        let fits = |one: &Instance| {
-            check_agent(state, one).and_then(|()| {
-                volumes
-                    .iter()
-                    .try_for_each(|it| users.check_fit(&it.copy_name, one))
-            })
-        };
-        let other = || {
-            let mut all = Vec::from_iter(state.instances_in(cluster).filter(|one| {
-                holder.is_none_or(|it| it.id != one.id) && !self.excluded.contains(&one.id)
-            }));
-            all.sort_by_key(|one| {
-                (
-                    !one.is_reporting(),
-                    one.sticky_volumes.len(),
-                    state.live_task_count(&one.id),
-                )
-            });
-            self.target
-                .or_else(|| Some(all.iter().find(|one| fits(one).is_ok())?.id))
-                .ok_or_else(|| {
-                    let example = all
-                        .first()
-                        .and_then(|one| fits(one).err())
-                        .map(|why| format!("; {why}"));
-                    format!(
-                        "no other container instance can take {name}{}",
-                        example.unwrap_or_default()
-                    )
-                })
-        };
+        let other = || self.choose_target(state, (cluster, users), volumes, holder);
         match (self.kind, holder) {
             (JobKind::Verify | JobKind::Delete, _) => {
                 let able = holder
@@ -505,18 +510,17 @@ impl JobOrder {
 
 /// Checks that a new job may pause or stop the tasks of its volumes.
 fn check_interruption(state: &State, users: &Users<'_>, job: &Job) -> Result<(), Exception> {
-    // While a copy is in doubt, a task that the job stops could not start again.
-    let doubt = job
-        .volumes
-        .iter()
-        .find_map(|it| state.volume_doubt(&job.cluster, &it.name))
-        .filter(|_| job.kind == JobKind::Backup);
-    if let Some(doubt) = doubt.filter(|_| job.phases.contains(&Stopping)) {
-        return Err(Exception::invalid_parameter(format!(
-            "Nothing was changed. {doubt}"
-        )));
-    }
     if job.phases.contains(&Stopping) {
+        // While a copy is in doubt, a task that the job stops could not start again.
+        if job.kind == JobKind::Backup {
+            for volume in &job.volumes {
+                if let Some(doubt) = state.volume_doubt(&job.cluster, &volume.name) {
+                    return Err(Exception::invalid_parameter(format!(
+                        "Nothing was changed. {doubt}"
+                    )));
+                }
+            }
+        }
         check_stop(state, job).map_err(refused)?;
     }
     replicas::check_start(state, users, job).map_err(refused)
