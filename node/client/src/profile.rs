@@ -55,12 +55,14 @@ pub fn with_profile(
     let [key_id, secret_key, _session_token] = CREDENTIALS;
     let has_own_keys = set(key_id).is_some() || set(secret_key).is_some();
     let profile_has_usable_keys = values.contains_key(key_id) && !assumes_role;
-    if has_own_keys {
-        values.retain(|name, _| !CREDENTIALS.contains(name));
-    } else if named.is_some() && !profile_has_usable_keys {
+    if named.is_some() && !has_own_keys && !profile_has_usable_keys {
         return Err(ConfigError::Missing(
             "aws_access_key_id, in the profile that AWS_PROFILE names and without role_arn,",
         ));
+    }
+    // The keys of a profile with a role may have more rights than that role.
+    if has_own_keys || assumes_role {
+        values.retain(|name, _| !CREDENTIALS.contains(name));
     }
     Ok(move |name: &str| set(name).or_else(|| values.get(name).cloned()))
 }
@@ -138,5 +140,9 @@ mod tests {
             "b ca.pem own "
         );
         assert_eq!(look(&[("AWS_PROFILE", "typo")]), None);
+        let with_role =
+            "[default]\naws_access_key_id = AK\naws_secret_access_key = s\nrole_arn = r\n";
+        std::fs::write(folder.join("credentials"), with_role).unwrap();
+        assert_eq!(look(&[]).unwrap(), "a   ");
     }
 }

@@ -73,7 +73,7 @@ impl Reader {
                 "the Dockerfile does not exist, so the image is pulled",
             );
             return image
-                .ok_or_else(|| item.error(format!("{} does not exist", dockerfile.display())));
+                .ok_or_else(|| item.error(format!("{} does not exist", required_path.display())));
         }
         build.flags.extend(
             service

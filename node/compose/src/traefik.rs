@@ -64,8 +64,11 @@ fn limiting_hosts(rule: &str) -> Vec<String> {
         return all;
     }
     // A `Host` matcher limits the whole rule only if every request must match it.
-    let is_conjunction = !rule.contains("||") && !rule.contains("!(");
-    if !is_conjunction {
+    let has_negated_group = rule
+        .split('!')
+        .skip(1)
+        .any(|negated| negated.trim_start().starts_with('('));
+    if rule.contains("||") || has_negated_group {
         return Vec::new();
     }
     rule.split("&&").find_map(hosts).unwrap_or_default()
@@ -353,4 +356,21 @@ pub(super) fn add(project: &mut Project, sites: &[Site], options: &Options) -> R
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::limiting_hosts;
+
+    #[test]
+    fn a_host_limits_a_rule_only_if_every_request_must_match_it() {
+        assert_eq!(
+            limiting_hosts("!path(`/x`) && host(`b.example`)"),
+            ["b.example"]
+        );
+        for negation in ["!", "! ", "!\t"] {
+            let rule = format!("{negation}(path(`/x`) && host(`b.example`))");
+            assert!(limiting_hosts(&rule).is_empty(), "{rule}");
+        }
+    }
 }

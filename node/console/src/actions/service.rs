@@ -210,11 +210,10 @@ pub(super) async fn deploy(cx: &Context, name: &str) -> Result<Outcome> {
     let mut source = described.value.clone().into_registrable();
     let names: Vec<&String> = containers.iter().map(|one| &one.name).collect();
     let first = containers.first().cloned().unwrap_or_default();
-    let (container, image) = (
-        value(cx, "container", &first.name),
-        value(cx, "image", &first.image),
-    );
+    let container = value(cx, "container", &first.name);
     let place = names.iter().position(|one| *one == container);
+    let chosen = place.map_or(&first, |place| &containers[place]);
+    let image = value(cx, "image", &chosen.image);
     if let Some(place) = place {
         source.container_definitions[place].set_image(image);
     }

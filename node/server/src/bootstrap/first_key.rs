@@ -32,6 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How often the file's list of nodes is compared with the cluster's members.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+const REWRITE_RETRY_PAUSE: Duration = Duration::from_mins(1);
 /// Begins the line that names all nodes, for Quorate's own commands.
 const ENDPOINTS: &str = "export QUORATE_ENDPOINTS=";
 
@@ -155,9 +156,12 @@ pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
         let rewrite = move || {
             let text = String::from_utf8(Fs.read(&path)?).map_err(io::Error::other)?;
             let moved = with_own_url(&text, &own);
-            let new = with_endpoints(&moved, &list)
-                .filter(|_| list != own)
-                .unwrap_or(moved);
+            // A cluster that has always had one node needs no list.
+            let needs_list = list != own || moved.contains(ENDPOINTS);
+            let new = match with_endpoints(&moved, &list) {
+                Some(listed) if needs_list => listed,
+                _ => moved,
+            };
             if new == text {
                 Ok(())
             } else {
@@ -167,10 +171,10 @@ pub(crate) async fn keep_endpoints(consensus: Consensus, path: PathBuf) {
         match consensus.spawn_blocking(rewrite).await.flatten() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(%error, "could not update the list of nodes in {FILE}");
+                sleep(REWRITE_RETRY_PAUSE).await;
             }
-            Ok(()) | Err(_) => {}
+            Ok(()) | Err(_) => written = urls,
         }
-        written = urls;
     }
 }
 

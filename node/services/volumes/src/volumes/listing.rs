@@ -247,7 +247,8 @@ impl Merge<'_> {
         let mut found = Vec::from_iter(decoded.filter(|backup| self.is_new(volume, backup)));
         found.sort_by_key(|it| std::cmp::Reverse(it.started_at));
         // A step that was repeated leaves two snapshots.
-        found.dedup_by_key(|it| it.id.clone());
+        let mut seen = BTreeSet::new();
+        found.retain(|backup| seen.insert(backup.id.clone()));
         let newest = volume.history().next_back().map(|it| it.started_at);
         let newer = found
             .iter()

@@ -70,6 +70,7 @@ impl Site<'_> {
             // The targets are checked even while the certificate is pending, so a failed task ends the wait at once.
             let target = self.target_wait(&route, &mut failed_before).await?;
             let waiting = if let Some(why) = certificate.or(target) {
+                first_failed_fetch = None;
                 why
             } else {
                 let why = match fetch(&route).await {
