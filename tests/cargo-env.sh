@@ -7,8 +7,8 @@ mkdir -p "$cache/checkout"
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
 # A panic names its line without debug information too.
 export CARGO_PROFILE_DEV_DEBUG="${CARGO_PROFILE_DEV_DEBUG:-false}"
-# With this variable, Cargo does not build incrementally, and so compiles every crate of the workspace again.
-unset CI
+# Cargo does not build incrementally if CI is set. That is faster from cold, but would compile the whole workspace again beside an incremental cache.
+[ -z "$(ls -A "$CARGO_TARGET_DIR/debug/incremental" 2>/dev/null)" ] || unset CI
 
 if [ -z "${RUSTC_WRAPPER:-}" ] && unshare --mount mount --bind . "$cache/checkout" 2>/dev/null; then
     QUORATE_CHECKOUT=$(pwd -P)

@@ -72,8 +72,8 @@ impl Query {
 
     pub fn of_service(name: &str, resource_id: &str) -> Self {
         let (cluster, service) = resource_id
-            .trim_start_matches("service/")
-            .split_once('/')
+            .strip_prefix("service/")
+            .and_then(|names| names.split_once('/'))
             .unwrap_or_default();
         Self::builtin(
             "AWS/ECS",
@@ -134,8 +134,8 @@ pub fn resource_label(configuration: &TrackingConfiguration) -> Option<(&str, &s
         .split_once("/targetgroup/")
 }
 
-/// The metric of a target tracking configuration that is within its budget. Earlier releases stored policies without that check,
-/// and those are suspended.
+/// Builds the query of a target tracking policy. Fails if the metric is not supported, or is too costly to read. A stored policy
+/// for which this fails is suspended.
 pub fn tracked_metric(
     configuration: &TrackingConfiguration,
     resource_id: &str,
@@ -199,5 +199,19 @@ fn custom_queries(custom: &CustomMetric) -> Result<Vec<MetricQuery>, Exception> 
         _ => Err(validation(
             "A customized metric needs a Namespace, a MetricName and a Statistic, or else only Metrics",
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_may_be_named_service() {
+        let query = Query::of_service("CPUUtilization", "service/service/web");
+        let dimensions = [("ClusterName", "service"), ("ServiceName", "web")];
+        let expected = Query::builtin("AWS/ECS", "CPUUtilization", &dimensions, Statistic::Average);
+        let window = query.window(1, Millis(600_000));
+        assert_eq!(query.ranges(window), expected.ranges(window));
     }
 }
