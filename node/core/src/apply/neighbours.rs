@@ -6,6 +6,7 @@ use crate::ids::{InstanceId, SessionId};
 use crate::state::Task;
 
 impl Applier<'_> {
+    /// Stores the instances that no longer answer the pings of `id`. With these reports, the leader detects a failed machine early.
     pub(super) fn report_neighbours(
         &mut self,
         id: InstanceId,
@@ -21,6 +22,8 @@ impl Applier<'_> {
         Ok(Reply::Done)
     }
 
+    /// Disconnects an instance from which neither the nodes nor its neighbours hear. Its stateless service tasks are marked as lost,
+    /// so that they are replaced at once. `suspected_at` records that the loss is only presumed: the tasks may still be running.
     pub(super) fn suspect_tasks(
         &mut self,
         id: InstanceId,
